@@ -114,7 +114,7 @@ async function sim() {
 
 /** The protocol of leases, epochs and hand-offs in every order within bounds; see docs/model.md. */
 async function model() {
-  const runner = join('dist', 'test', 'model', 'main.js');
+  const runner = join('dist', 'test', 'model-checker', 'main.js');
   const child = spawn(process.execPath, ['--enable-source-maps', '--max-old-space-size=8192', runner, ...args], { stdio: 'inherit' });
   process.exitCode = await exitCodeOf(child);
 }

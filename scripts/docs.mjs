@@ -2,21 +2,20 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { ERRORS } from '../dist/src/base/errors.js';
-import { CONFIG_SCHEMAS } from '../dist/src/cli/config.js';
-import { JSON_SHAPES } from '../dist/src/cli/json-shapes.js';
-import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, STORE_EVENT_DOCS } from '../dist/src/cli/log-events.js';
-import { LINE_DOCS } from '../dist/src/cli/node-events.js';
-import { ALLOC_LEVELS } from '../dist/src/cli/serve-alloc.js';
-import { STORE_LEVELS } from '../dist/src/cli/serve-store.js';
+import { CONFIG_SCHEMAS } from '../dist/src/config/schema.js';
+import { JSON_SHAPES } from '../dist/test/cli/json-shapes.js';
+import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../dist/src/daemon/log-lines.js';
+import { ALLOC_LEVELS } from '../dist/src/daemon/alloc.js';
+import { STORE_LEVELS } from '../dist/src/daemon/store.js';
 import { OPENAPI } from '../dist/src/gateway/openapi.js';
 
 /** Each page, the source that it is printed from, and its text. */
 const PAGES = [
   { page: 'docs/errors.md', source: 'src/base/errors.ts', text: errorsPage },
-  { page: 'docs/cli.md', source: 'src/cli/json-shapes.ts', text: cliPage },
-  { page: 'docs/events.md', source: 'src/cli/log-events.ts', text: eventsPage },
-  { page: 'docs/config.md', source: 'src/cli/config.ts', text: configPage },
-  { page: 'docs/openapi.json', source: 'src/gateway/routes.ts', text: () => `${JSON.stringify(OPENAPI, null, 2)}\n` },
+  { page: 'docs/cli.md', source: 'test/cli/json-shapes.ts', text: cliPage },
+  { page: 'docs/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
+  { page: 'docs/config.md', source: 'src/config/schema.ts', text: configPage },
+  { page: 'docs/openapi.json', source: 'src/gateway/endpoints.ts', text: () => `${JSON.stringify(OPENAPI, null, 2)}\n` },
 ];
 
 const isCheck = process.argv.includes('--check');
@@ -54,7 +53,7 @@ function cliPage() {
   const kinds = Object.entries(JSON_SHAPES).map(([kind, shape]) => `## ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``);
   return `# The command line for programs
 
-Printed from \`src/cli/json-shapes.ts\` by \`npm run docs\`; a test walks the commands on a live cluster and compares. For people there is \`--help\` at every level, with examples first.
+Printed from \`test/cli/json-shapes.ts\` by \`npm run docs\`; a test walks the commands on a live cluster and compares. For people there is \`--help\` at every level, with examples first.
 
 - **stdout is data, stderr is talk.** \`-o table\` (default) and \`-o wide\` are for people and may change; \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, its \`kind\` and the fields below.
   A field may join a kind; none changes its meaning or leaves it within an \`apiVersion\`. 64-bit values are decimal strings, for JSON numbers lose digits above 2^53.
@@ -88,7 +87,7 @@ function shapeText(shape, indent = '') {
 function eventsPage() {
   return `# Events of the log
 
-Printed from \`src/cli/log-events.ts\` and \`src/cli/node-events.ts\` by \`npm run docs\`; the compiler refuses an event that is not in them. A node writes JSON lines to stderr, one for each change of state, none for a call. Each has \`level\`,
+Printed from \`src/daemon/log-lines.ts\` by \`npm run docs\`; the compiler refuses an event that is not in them. A node writes JSON lines to stderr, one for each change of state, none for a call. Each has \`level\`,
 \`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below. Numbers of 64 bits are text; terms and indices of the Raft log end at 2^47 and are numbers. An \`error\` has \`name\`, \`code\`, \`message\` and its causes, a bug its stack as well. What could repeat
 several times a second is told once in a while, with how many were left out. \`seqsvr start --log-level debug\` shows what happens all the time in a healthy node.
 
@@ -137,7 +136,7 @@ function eventTable(docs, levels) {
 function configPage() {
   return `# Configuration files
 
-Printed from the schemas in \`src/cli/config.ts\` by \`npm run docs\`. One YAML file a process: \`seqsvr start --config FILE\`. An unknown key is refused, so that a misspelt one is not
+Printed from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. One YAML file a process: \`seqsvr start --config FILE\`. An unknown key is refused, so that a misspelt one is not
 silently without effect; so is a value out of its range, and a combination that could not be kept, with the arithmetic. Durations carry their unit: \`500ms\`, \`2s\`, \`5m\`, \`1h\`. Addresses are
 \`host:port\`; an IPv6 host stands in brackets, and the whole then in quotes: \`'[::1]:7071'\`. Whole numbers above 9007199254740991 stand in quotes. A relative path counts from the folder that the process is started in. Files to begin with, each key explained at
 length: [store.yaml](../deploy/config/store.yaml), [alloc.yaml](../deploy/config/alloc.yaml).

@@ -1,26 +1,22 @@
 import { assert } from '../base/assert.js';
-import type { Clock, Instant } from '../base/clock.js';
+import { type Clock, type Instant, nextTurn } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
+import { Notices } from '../base/observer.js';
 import type { UnderWay } from '../base/under-way.js';
 import type { Geometry } from '../model/geometry.js';
-import type { AllocId, Epoch, Incarnation, SectionId, Seq, Slot } from '../model/ids.js';
-import { toSeq } from '../model/ids.js';
+import { type AllocId, type Incarnation, type SectionId, type Seq, toSeq } from '../model/ids.js';
+import type { RoutingDelta } from '../model/routing-delta.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { SetMap } from '../model/sets.js';
-import type { RoutingDelta } from '../model/routing-delta.js';
 import type { Version } from '../model/version.js';
-import type { Assignment, Registration } from '../store/client.js';
-import { BurnGuard, type BurnLimits, DEFAULT_BURN_LIMITS, FREE_COUNT_MAX } from './burn-guard.js';
-import type { CurrentSeq } from './counters.js';
-import { INSTALL_LIMIT_MS } from './handoff-intake.js';
-import type { HandoffSource } from './handoff-source.js';
-import type { NearCounters } from './near-counters.js';
-import { Notices } from './notices.js';
-import { Ownership } from './ownership.js';
-import type { OwnershipOptions } from './ownership-options.js';
-import type { RoutesTold } from './route-reply.js';
-import { SectionAllocator } from './section-allocator.js';
-import { largestOf, residentUidCountOf, type SectionFigures, sectionFiguresOf } from './section-figures.js';
+import type { Assignment, Registration } from '../store/client/client.js';
+import { BurnGuard, type BurnLimits, DEFAULT_BURN_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
+import type { NearCounters } from './counters/counters.js';
+import { SectionAllocator } from './counters/section-allocator.js';
+import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
+import type { HandoffSource } from './handoff/sender.js';
+import { Ownership, type OwnershipOptions } from './ownership.js';
+import type { Ask, Confirmed, Current, Patience, RoutesTold, Taken } from './types.js';
 
 /** How many calls may wait for raises in all sections together. */
 const WAITERS_MAX = 20_000;
@@ -32,37 +28,6 @@ const NOBODY_RETRY_AFTER_MS = 100;
 const MOVING_RETRY_AFTER_MS = 20;
 /** The longest that a call waits for a section that is changing hands, in ms: a little longer than counters are waited for. */
 const HOLD_MAX_MS = INSTALL_LIMIT_MS + 200;
-
-/** A call for `count` numbers of one uid. */
-export interface Ask {
-  readonly section: SectionId;
-  readonly slot: Slot;
-  /** At least 1. */
-  readonly count: number;
-  /** The highest number that the caller has seen for the uid; 0: none. */
-  readonly floor: bigint;
-}
-
-/** Numbers handed out: [first, last], taken in `epoch` of their section. */
-export interface Taken {
-  readonly first: Seq;
-  readonly last: Seq;
-  readonly epoch: Epoch;
-}
-
-export interface Current extends CurrentSeq {
-  readonly epoch: Epoch;
-}
-
-/** What a STRICT call rests on: for each of its sections the allocator whose ownership was confirmed after the call came, or why there is none. */
-export type Confirmed = ReadonlyMap<SectionId, SectionAllocator | SeqError>;
-
-/** Whoever waits for an answer, and until when. */
-export interface Patience {
-  /** On the clock's monotonic axis, in ms. */
-  readonly deadlineMs: number;
-  isCancelled(): boolean;
-}
 
 /**
  * One run of one AllocSvr: hands out numbers of the sections that it owns while it holds a valid lease.
@@ -399,4 +364,42 @@ function wentAway(): SeqError {
 
 function unavailable(message: string, retryAfterMs: number): SeqError {
   return new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs });
+}
+
+/** What operators ask about all sections that were asked for. Each is a walk over them, so none belongs into a call. */
+type Sections = Iterable<SectionAllocator>;
+
+export interface SectionFigures {
+  /** Uids that have memory, counted by page. */
+  readonly residentUidCount: number;
+  /** Of the section whose window is closest to its end, what is left of it: below 1 a raise is due, 0 means that calls wait. 1 when none is open. */
+  readonly headroomRatioMin: number;
+}
+
+/** Sections that are looked at in one turn of the event loop: a part of a millisecond, also where nothing of them is near the processor. */
+const SECTIONS_PER_TURN = 500;
+
+/** Resolves some turns later, so that nobody who is served waits for the whole walk. */
+export async function sectionFiguresOf(sections: Sections): Promise<SectionFigures> {
+  let [lookedAtCount, residentUidCount, least] = [0, 0, Number.POSITIVE_INFINITY];
+  for (const section of sections) {
+    residentUidCount += section.residentUidCount;
+    if (section.isOpen) least = Math.min(least, section.headroomRatio);
+    lookedAtCount += 1;
+    if (lookedAtCount % SECTIONS_PER_TURN === 0) await new Promise<void>((resolve) => nextTurn(resolve));
+  }
+  return { residentUidCount, headroomRatioMin: Number.isFinite(least) ? least : 1 };
+}
+
+/** Uids that have memory, counted by page: at once. */
+export function residentUidCountOf(sections: Sections): number {
+  let count = 0;
+  for (const { residentUidCount } of sections) count += residentUidCount;
+  return count;
+}
+
+/** Those that have most memory, at most `countMax`. */
+export function largestOf(sections: Sections, countMax: number): SectionAllocator[] {
+  const used = [...sections].filter(({ residentUidCount }) => residentUidCount > 0);
+  return used.sort((one, other) => other.residentUidCount - one.residentUidCount || one.section - other.section).slice(0, countMax);
 }

@@ -1,35 +1,33 @@
 import { assert } from '../base/assert.js';
 import type { Clock, Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
+import type { Observer } from '../base/observer.js';
+import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
-import { uidCountOf } from '../model/geometry.js';
-import { type Incarnation, parseIncarnation, type SectionId } from '../model/ids.js';
+import { type Geometry, isSameGeometry, showGeometry, uidCountOf } from '../model/geometry.js';
+import { type AllocId, type Incarnation, parseIncarnation, type SectionId } from '../model/ids.js';
 import { checkRenewal, leaseMsForFiles } from '../model/lease.js';
+import { type RoutingDelta, TableHistory } from '../model/routing-delta.js';
 import { type Owner, RoutingIndex, type RoutingTable } from '../model/routing.js';
 import { NO_SETS, type SetMap } from '../model/sets.js';
-import { type RoutingDelta, TableHistory } from '../model/routing-delta.js';
 import { isNewer, showVersion, type Version } from '../model/version.js';
 import type { WindowRun } from '../model/window.js';
-import type { Assignment, Caller, OwnedSection, Registration, StoreCall } from '../store/client.js';
-import { AdoptionWaits } from './adoption-waits.js';
-import { checkAssignment } from './check-assignment.js';
-import { ClockWatch } from './clock-watch.js';
-import type { CounterPages } from './counters.js';
-import { Departure } from './departure.js';
-import type { HandoffSource } from './handoff-source.js';
-import { LeaseKeeper } from './lease-keeper.js';
-import { Handover } from './handover.js';
-import type { NearCounters } from './near-counters.js';
-import { OwnedSections, runAt } from './owned-sections.js';
-import type { OwnershipOptions } from './ownership-options.js';
-import { Raiser } from './raiser.js';
-import { register } from './register.js';
-import { type Leaving, Releaser } from './releaser.js';
-import { SectionAllocator } from './section-allocator.js';
-import { SelfFence } from './self-fence.js';
-import { isSuperseded } from './store-port.js';
-import { StrictRounds } from './strict-rounds.js';
-import { WatchKeeper } from './watch-keeper.js';
+import type { Assignment, Caller, OwnedSection, Registration, StoreCall } from '../store/client/client.js';
+import type { CounterPages, NearCounters } from './counters/counters.js';
+import { OwnedSections, runAt } from './counters/owned-sections.js';
+import { Raiser } from './counters/raiser.js';
+import { SectionAllocator } from './counters/section-allocator.js';
+import { AdoptionWaits, Departure } from './drain.js';
+import type { AllocEvent } from './events.js';
+import { Handover, type SavedCounters } from './handoff/handoff.js';
+import type { PullCounters } from './handoff/receiver.js';
+import { type Leaving, Releaser } from './handoff/releaser.js';
+import type { HandoffSource } from './handoff/sender.js';
+import { ClockWatch } from './lease/clock-monitor.js';
+import { LeaseKeeper } from './lease/lease-keeper.js';
+import { SelfFence, StrictRounds } from './lease/ownership-check.js';
+import { WatchKeeper } from './lease/table-watch.js';
+import { isSuperseded, register, type StorePort } from './registration.js';
 
 /** However often it is wanted, the newest table is asked for out of turn no more than once in this time, in ms. */
 const REFRESH_EVERY_MS = 1_000;
@@ -412,5 +410,49 @@ export class Ownership {
     this.#adoptions.wake();
     // Whoever waits is woken and told.
     for (const allocator of this.#sections.values()) allocator.seal();
+  }
+}
+
+export interface OwnershipOptions {
+  readonly id: AllocId;
+  readonly zone: string;
+  /** The pace of lease renewals, in ms. */
+  readonly renewEveryMs: number;
+  /** How long one raise is to last at the recent rate, in ms. Absent: DEFAULT_RAISE_AHEAD_MS. */
+  readonly raiseAheadMs?: number;
+  readonly store: StorePort;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly observe: Observer<AllocEvent>;
+  /** Fetches counters from another AllocSvr. */
+  readonly pull: PullCounters;
+  /** Where counters go on a clean stop with nobody to take over. Absent: nowhere, and uids jump then. */
+  readonly saved?: SavedCounters;
+  /** Fixed by whoever spawned this process. Absent: drawn. */
+  readonly incarnation?: Incarnation;
+  /** This incarnation must not go on; the process must end. Called at most once. */
+  readonly onFatal: (error: SeqError) => void;
+}
+
+/** Throws PROTOCOL unless a table and the windows that came with it fit each other, and the set that `id` registered for. */
+export function checkAssignment(
+  { index, windows }: { readonly index: RoutingIndex; readonly windows: readonly WindowRun[] },
+  own: { readonly id: AllocId; readonly geometry: Geometry | undefined },
+): void {
+  const { geometry } = index.table;
+  if (own.geometry === undefined) throw new SeqError('PROTOCOL', 'a table came before the registration was answered');
+  if (!isSameGeometry(geometry, own.geometry)) {
+    throw new SeqError('PROTOCOL', `the table has ${showGeometry(geometry)}, we registered for ${showGeometry(own.geometry)}`);
+  }
+  let end = 0;
+  for (const { firstSection, sectionCount, epoch } of windows) {
+    if (firstSection < end) throw new SeqError('PROTOCOL', `the window for section ${firstSection} is out of order`);
+    end = firstSection + sectionCount;
+    for (const section of [firstSection, (firstSection + sectionCount - 1) as SectionId]) {
+      const owner = index.ownerOf(section);
+      if (owner.alloc?.id === own.id && owner.epoch === epoch) continue;
+      const whose = `'${owner.alloc?.id ?? 'nobody'}' at epoch ${owner.epoch}`;
+      throw new SeqError('PROTOCOL', `a window for section ${section} at epoch ${epoch}, but the table gives it to ${whose}`);
+    }
   }
 }

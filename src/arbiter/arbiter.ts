@@ -1,12 +1,12 @@
 import { SeqError } from '../base/errors.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
-import { type Outlook, outlookOf } from './decide.js';
-import type { SectionLoad } from './loads.js';
-import { type SectionRun, type Wish, wishToLevel, wishToMove } from './operator.js';
+import type { Move } from './cluster-view.js';
+import { Reign, type ReignStatus } from './leader-term.js';
+import type { SectionLoad } from './load.js';
+import { type SectionRun, type Wish, wishToLevel, wishToMove } from './operator-requests.js';
+import type { Situation } from './planner-input.js';
+import { type Outlook, outlookOf } from './planner.js';
 import type { ArbiterOptions } from './port.js';
-import { Reign, type ReignStatus } from './reign.js';
-import type { Situation } from './situation.js';
-import type { Move } from './view.js';
 
 /** What an operator wants done, and whether it is only to be said what that would be. */
 export interface WishOptions {

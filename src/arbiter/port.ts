@@ -1,6 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import type { Version } from '../model/version.js';
-import type { ClusterView, Move } from './view.js';
+import type { ClusterView, Move } from './cluster-view.js';
 
 /** A decision of the arbiter; it counts only in this term and on this version. */
 export interface Decision {

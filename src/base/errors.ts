@@ -55,6 +55,8 @@ export interface SeqErrorOptions {
   readonly attempts?: number;
   /** The call was meant for another cluster, or another node, than the one that answered. */
   readonly misdirected?: Misdirection;
+  /** True with NOT_OWNER if the calling AllocSvr's incarnation is over, and not just its ownership of a section. Internal. */
+  readonly superseded?: boolean;
 }
 
 /** How a call went astray: its address belongs to another cluster now, or to another node of this one. */
@@ -81,6 +83,8 @@ export class SeqError extends Error {
   readonly redirect: Redirect | undefined;
   /** The call was meant for another cluster, or another node, than the one that answered. */
   readonly misdirected: Misdirection | undefined;
+  /** True with NOT_OWNER if the calling AllocSvr's incarnation is over. Internal: a client never receives it. */
+  declare readonly superseded?: true;
   /** The routing table that the answering node had, when it said so. */
   readonly seenVersion: SeenVersion | undefined;
   /** The server that was asked last, when one was. */
@@ -98,6 +102,7 @@ export class SeqError extends Error {
     this.retryAfterMs = options.retryAfterMs;
     this.redirect = options.redirect;
     this.misdirected = options.misdirected;
+    if (options.superseded === true) this.superseded = true;
     this.seenVersion = options.seenVersion;
     this.endpoint = options.endpoint;
     this.attempts = options.attempts ?? 0;
@@ -128,6 +133,7 @@ export class SeqError extends Error {
       ...optional('redirect', options.redirect ?? this.redirect),
       ...optional('seenVersion', options.seenVersion ?? this.seenVersion),
       ...optional('misdirected', options.misdirected ?? this.misdirected),
+      ...optional('superseded', options.superseded ?? this.superseded),
       ...optional('endpoint', options.endpoint ?? this.endpoint),
     };
     return new SeqError(this.code, options.message ?? this.message, merged);

@@ -1,11 +1,11 @@
 import type { RequestOptions } from 'node:https';
-import type { DialSecurity } from '../rpc/channel.js';
-import { TlsIdentity } from '../rpc/tls-identity.js';
-import { toldWire } from '../rpc/told-channel.js';
-import { dialWire, type Wire } from '../rpc/wire.js';
-import type { ConnectionArgs, DialFiles } from './options.js';
-import { readTls } from './tls-files.js';
-import { readToken } from './token-file.js';
+import { readTls } from '../daemon/tls-files.js';
+import { readToken } from '../daemon/token-file.js';
+import { TlsIdentity } from '../rpc/auth/tls.js';
+import type { DialSecurity } from '../rpc/client/channel.js';
+import { toldWire } from '../rpc/client/logging-channel.js';
+import { dialWire, type Wire } from '../rpc/transport.js';
+import type { ConnectionArgs, DialFiles } from './connection.js';
 
 /**
  * How the calls of a command travel: plain, unless --ca says whom to believe. Apart from the flags themselves, for help does not wait for gRPC.

@@ -1,10 +1,10 @@
 #!/usr/bin/env node
 import { basename } from 'node:path';
-import { EXIT } from './exit.js';
-import { pathOf } from './help.js';
+import { EXIT } from '../daemon/exit.js';
+import { hasTerminal } from '../daemon/signals.js';
+import { pathOf } from './command-tree.js';
 import { processOutput } from './output.js';
 import { runProgram } from './program.js';
-import { hasTerminal } from './terminal.js';
 
 // One program, two names: what differs is only how it speaks of itself.
 const name = basename(process.argv[1] ?? '').startsWith('seqctl') ? 'seqctl' : 'seqsvr';

@@ -1,6 +1,7 @@
+import { styleText } from 'node:util';
 import { stringify } from 'yaml';
-import { errorInColour, inColour } from './colours.js';
-import { idLines } from './ids.js';
+import { showVersion, type Version } from '../model/version.js';
+import type { CommandPath } from './command-tree.js';
 
 /** stdout is data, stderr is talk. */
 export interface Output {
@@ -68,4 +69,127 @@ function document(kind: string, body: object): object {
 
 function textForBigint(_key: string, value: unknown): unknown {
   return typeof value === 'bigint' ? value.toString() : value;
+}
+
+/** Between columns: kubectl's three spaces, so that a value with a space in it still reads as one. */
+const GAP = '   ';
+
+/** One column: what stands above it, and the text of its cell in each row. '' shows as '-'. */
+export interface Column<Row> {
+  readonly title: string;
+  /** Only shown with `-o wide`. */
+  readonly isWide?: boolean;
+  cell(row: Row): string;
+}
+
+/** Rows under titles, without borders, each line without trailing spaces and ended by a newline. */
+export function renderTable<Row>(all: readonly Column<Row>[], rows: readonly Row[], format: Format = 'table'): string {
+  const columns = all.filter(({ isWide }) => isWide !== true || format === 'wide');
+  const lines = [columns.map(({ title }) => title), ...rows.map((row) => columns.map((column) => shown(column.cell(row))))];
+  const widths = columns.map((_, index) => Math.max(...lines.map((line) => line[index]?.length ?? 0)));
+  return lines.map((line) => `${renderLine(line, widths)}\n`).join('');
+}
+
+function renderLine(cells: readonly string[], widths: readonly number[]): string {
+  return cells
+    .map((cell, index) => cell.padEnd(widths[index] ?? 0))
+    .join(GAP)
+    .trimEnd();
+}
+
+/** A cell is one line of text: control characters of a hostile or broken peer do not reach the terminal. */
+function shown(text: string): string {
+  const clean = text.replaceAll(/\p{Cc}+/gu, ' ').trim();
+  return clean === '' ? '-' : clean;
+}
+
+type Item = Readonly<Record<string, unknown>>;
+
+/** What of a result other commands take: a name, a run of sections, a file. */
+const NAME = (item: Item): string => String(item['name']);
+const SECTIONS = ({ firstSection, lastSection }: Item): string => runText(Number(firstSection), Number(lastSection));
+const VERSION = ({ version }: Item): string => showVersion(version as Version);
+
+/** Where the items of a result are, by its kind, and what `-o id` prints of each. '': the result is the one item. */
+const IDS: Readonly<Record<string, readonly [key: string, id: (item: Item) => string]>> = {
+  ClusterStatus: ['nodes', NAME],
+  ClusterVersion: ['nodes', NAME],
+  EndpointHealth: ['endpoints', ({ endpoint }) => String(endpoint)],
+  EndpointStatus: ['endpoints', ({ endpoint }) => String(endpoint)],
+  RouteHistory: ['steps', VERSION],
+  MemberList: ['members', NAME],
+  Leader: ['', NAME],
+  SectionList: ['sections', SECTIONS],
+  AllocList: ['allocs', NAME],
+  SetMap: ['sets', NAME],
+  SnapshotList: ['snapshots', ({ file }) => String(file)],
+  ContextList: ['contexts', NAME],
+};
+
+/** Commands whose result is one of these kinds. The others refuse `-o id` before they do anything. */
+const WITH_IDS: ReadonlySet<string> = new Set([
+  'cluster status',
+  'cluster version',
+  'endpoint health',
+  'endpoint status',
+  'route history',
+  'member list',
+  'leader show',
+  'section list',
+  'alloc list',
+  'set list',
+  'snapshot list',
+  'config get-contexts',
+]);
+
+export function hasIds(path: CommandPath): boolean {
+  return WITH_IDS.has(path.join(' '));
+}
+
+/** One a line, as they stand in the object that JSON has; for `xargs` and loops. '' for a result without any. */
+export function idLines(kind: string, body: object): string {
+  const [key, idOf] = IDS[kind] ?? ['', () => ''];
+  const items = IDS[kind] === undefined ? [] : key === '' ? [body as Item] : ((body as Item)[key] as readonly Item[]);
+  return items.map((item) => `${idOf(item)}\n`).join('');
+}
+
+type Colour = 'green' | 'yellow' | 'red';
+
+/** Words that say how something is, as tables have them. */
+const WORDS: Readonly<Record<string, Colour>> = {
+  healthy: 'green',
+  PASS: 'green',
+  degraded: 'yellow',
+  unknown: 'yellow',
+  warn: 'yellow',
+  draining: 'yellow',
+  unavailable: 'red',
+  unreachable: 'red',
+  quarantined: 'red',
+  differs: 'red',
+  fail: 'red',
+  FAIL: 'red',
+  VIOLATED: 'red',
+  CORRUPT: 'red',
+  NOSPACE: 'red',
+};
+const ANY_WORD = new RegExp(`(?<![\\w'-])(?:${Object.keys(WORDS).join('|')})(?![\\w'-])`, 'g');
+
+/** Text for people, with the words of state in colour. A program that reads JSON from a terminal gets what it gets from a file. */
+export function inColour(text: string, paint: (colour: Colour, word: string) => string = painterOf(process.stdout)): string {
+  return text.startsWith('{') ? text : text.replaceAll(ANY_WORD, (word) => paint(WORDS[word] ?? 'yellow', word));
+}
+
+/** The beginning of an error in red: `error CODE`. */
+export function errorInColour(line: string, paint: (colour: Colour, word: string) => string = painterOf(process.stderr)): string {
+  return line.replace(/^error\b[^:\n]*/, (head) => paint('red', head));
+}
+
+/** Node decides: colours only on a terminal, never with NO_COLOR, always with FORCE_COLOR. */
+function painterOf(stream: NodeJS.WriteStream): (colour: Colour, word: string) => string {
+  return (colour, word) => styleText(colour, word, { stream });
+}
+
+export function runText(first: number, last: number): string {
+  return first === last ? String(first) : `${first}..${last}`;
 }

@@ -1,37 +1,38 @@
 import yargs, { type Argv } from 'yargs';
+import { unknownCommand, unknownFlag } from '../base/did-you-mean.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
-import { addCluster, addRoute } from './cluster-commands.js';
-import { addSeq } from './seq-commands.js';
-import { asLeaf, type Choose, COMMANDS, NOT_HERE } from './command-tree.js';
-import { unknownCommand, unknownFlag } from './did-you-mean.js';
-import { DEFAULT_ALLOCS, DEFAULT_PORT, DEFAULT_STORES } from './dev-layout.js';
-import { addDebug } from './debug-commands.js';
-import { addDoctor } from './doctor-commands.js';
-import { addEndpoint } from './endpoint-commands.js';
-import { EXIT, exitCodeOf, explain } from './exit.js';
-import { addInit } from './init-commands.js';
-import { flagsIn, helpPage, LINE_WIDTH_MAX, pathOf } from './help.js';
-import { addAlarm } from './alarm-commands.js';
-import { addAlloc, addSet } from './alloc-commands.js';
-import { addArbiter, addLease, addPolicy } from './arbiter-commands.js';
-import { addLeader, addMember } from './member-commands.js';
-import { type CallLog, CONNECTION_OPTIONS, fromEnv, parseConnection, parseFormat, parseWhole } from './options.js';
-import { LOG_LEVELS } from '../ops/log-level.js';
-import { addBench, addCheck } from './bench-commands.js';
-import { addCompletion } from './completion-commands.js';
-import { addCert } from './cert-commands.js';
-import { addConfig } from './config-commands.js';
-import type { Voices } from './member-session.js';
-import { hasIds } from './ids.js';
-import { FORMATS, type Output, print } from './output.js';
-import { addSection } from './section-commands.js';
-import { addSnapshot } from './snapshot-commands.js';
-import { addImport } from './import-commands.js';
-import { addStore } from './store-commands.js';
-import { processTerminal, type Terminal } from './terminal.js';
-import { programVersion } from './version.js';
-import { setUpHeap } from './heap.js';
+import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
+import { setUpHeap } from '../daemon/heap.js';
+import { programVersion } from '../daemon/version.js';
+import { LOG_LEVELS } from '../telemetry/log-level.js';
+import { asLeaf, type Choose, COMMANDS, flagsIn, helpPage, LINE_WIDTH_MAX, NOT_HERE, pathOf } from './command-tree.js';
+import { addAlarm } from './commands/alarm.js';
+import { addAlloc } from './commands/alloc.js';
+import { addArbiter } from './commands/arbiter.js';
+import { addBench, addCheck } from './commands/bench.js';
+import { addCert } from './commands/cert.js';
+import { addCluster } from './commands/cluster.js';
+import { addCompletion } from './commands/completion.js';
+import { addConfig } from './commands/config.js';
+import { addDebug } from './commands/debug.js';
+import { addDoctor } from './commands/doctor.js';
+import { addEndpoint } from './commands/endpoint.js';
+import { addImport } from './commands/import.js';
+import { addInit } from './commands/init.js';
+import { addLeader } from './commands/leader.js';
+import { addMember } from './commands/member.js';
+import { addLease, addPolicy } from './commands/policy.js';
+import { addRoute } from './commands/route.js';
+import { addSection } from './commands/section.js';
+import { addSeq } from './commands/seq.js';
+import { addSet } from './commands/set.js';
+import { addSnapshot } from './commands/snapshot.js';
+import { addStore } from './commands/store.js';
+import { type CallLog, CONNECTION_OPTIONS, DEFAULT_PORT, fromEnv, parseConnection, parseFormat, parseWhole } from './connection.js';
+import { DEFAULT_ALLOCS, DEFAULT_STORES } from './dev/layout.js';
+import { FORMATS, hasIds, type Output, print } from './output.js';
+import { processTerminal, type Terminal, type Voices } from './terminal.js';
 
 export interface ProgramOptions {
   readonly name: 'seqsvr' | 'seqctl';
@@ -74,10 +75,10 @@ const COMPLETE = '__complete';
 
 /** Prints what may stand in the place of the last word, one a line. A shell has no use for an error: then there is nothing. */
 async function complete(words: readonly string[], name: string, voices: Voices): Promise<number> {
-  const { completionsFor } = await import('./completion.js');
+  const { completionsFor } = await import('./commands/completion.js');
   const found = await completionsFor(words, {
     help: async (path) => (await parse([...path, '--help'], name, voices)).shown,
-    names: async (kind, flags) => (await import('./completion-names.js')).liveNames(kind, flags, voices),
+    names: async (kind, flags) => (await import('./commands/completion.js')).liveNames(kind, flags, voices),
   });
   voices.output.out(found.map((word) => `${word}\n`).join(''));
   return EXIT.ok;
@@ -249,7 +250,7 @@ function addDev(program: Argv, output: Output, choose: Choose): void {
           allocs: parseWhole('--allocs', args.allocs),
           restart: args.restart,
         };
-        return (await import('./dev.js')).dev(options, output);
+        return (await import('./dev/dev.js')).dev(options, output);
       });
     },
   );
@@ -274,7 +275,7 @@ function addStart(program: Argv, _output: Output, choose: Choose): void {
       choose(async () => {
         const worker = args.worker === undefined ? undefined : parseWhole('--worker', args.worker);
         setUpHeap();
-        return (await import('./start.js')).start({ config: args.config, logLevel: args.logLevel, worker });
+        return (await import('../daemon/start.js')).start({ config: args.config, logLevel: args.logLevel, worker });
       }),
   );
 }
@@ -297,7 +298,7 @@ function addVerify(program: Argv, output: Output, choose: Choose): void {
         .example('$0 verify --history run.jsonl --timeline run.html', 'draws the violations in time'),
     (args) =>
       choose(async () =>
-        (await import('./verify.js')).verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output),
+        (await import('./commands/verify.js')).verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output),
       ),
   );
 }
@@ -314,7 +315,7 @@ function addVersion(program: Argv, output: Output, choose: Choose): void {
         .example('$0 version --server', 'do all nodes run the same?'),
     (args) =>
       choose(async () => {
-        if (args.server) return (await import('./cluster.js')).clusterVersion(parseConnection(args), output);
+        if (args.server) return (await import('./commands/cluster.js')).clusterVersion(parseConnection(args), output);
         const version = programVersion();
         print(output, parseFormat(args.output), {
           kind: 'Version',

@@ -1,12 +1,12 @@
 import { type Clock, sleep } from '../base/clock.js';
+import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
 import { isDialable } from '../model/address.js';
-import type { CallOptions, Channel } from '../rpc/channel.js';
-import type { ChannelPool } from '../rpc/channel-pool.js';
+import type { ChannelPool } from '../rpc/client/channel-pool.js';
+import type { CallOptions, Channel } from '../rpc/client/channel.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
-import { formatDuration } from './duration.js';
-import { ATTEMPT_LIMIT_MS, askAll } from './inspect.js';
+import { askAll, ATTEMPT_LIMIT_MS } from './inspect.js';
 
 /** The longest one attempt at a change may take, in ms: the server's own limit, and a bit for the way. */
 const CALL_LIMIT_MS = 31_000;

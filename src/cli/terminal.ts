@@ -1,7 +1,8 @@
 import { createInterface } from 'node:readline';
-import { isatty } from 'node:tty';
 import { SeqError } from '../base/errors.js';
-import { RefusedError } from './exit.js';
+import { EXIT, RefusedError } from '../daemon/exit.js';
+import type { ConnectionArgs } from './connection.js';
+import { type Output, print } from './output.js';
 
 /** Who sits in front of the program, if anybody does. */
 export interface Terminal {
@@ -36,18 +37,6 @@ export const processTerminal: Terminal = {
     }),
 };
 
-const STREAMS = [0, 1, 2];
-
-/**
- * Whether this process reads from or writes to a terminal. Ask when it starts: a terminal that was closed is none any more.
- *
- * Without one a SIGHUP is no wish to end. `nohup` ignores that signal for the program that it starts, but Node resets what is ignored, and shows
- * nobody that it was. What nohup leaves for sure is a process without a terminal.
- */
-export function hasTerminal(): boolean {
-  return STREAMS.some((fd) => isatty(fd));
-}
-
 /**
  * Resolves when the user means it: said so by a flag, or typed `word` back. Throws RefusedError otherwise, and when nobody
  * is there to be asked. `flag` is the flag that says so.
@@ -61,4 +50,23 @@ export async function confirm(
   // In the question, which --quiet does not hush.
   const answer = await terminal.ask(`${ask.consequence}\ntype ${ask.word} to go on: `);
   if (answer !== ask.word) throw new RefusedError(`nothing was done: got '${answer}', not '${ask.word}'`);
+}
+
+/**
+ * What `--dry-run` of a change prints. All that can be asked was asked by then: what would be refused for its words, or for
+ * a name that nobody has, was refused. The leader's last word, as on a quorum, comes only with the change itself.
+ */
+export function printDryRun(
+  { output }: Voices,
+  args: Pick<ConnectionArgs, 'output'>,
+  plan: { readonly command: string; readonly change: string },
+): number {
+  print(output, args.output, { kind: 'DryRun', body: plan, table: `nothing was done; without --dry-run ${plan.change}\n` });
+  return EXIT.ok;
+}
+
+/** Where a command speaks. */
+export interface Voices {
+  readonly output: Output;
+  readonly terminal: Terminal;
 }

@@ -1,11 +1,11 @@
 import type { Options } from 'yargs';
 import { type Clock, isoTime, sleep, systemClock } from '../base/clock.js';
+import { parseDurationMs } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
-import { parseDurationMs } from './duration.js';
-import { exitCodeOf, headline } from './exit.js';
-import type { Voices } from './member-session.js';
-import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './options.js';
+import { exitCodeOf, headline } from '../daemon/exit.js';
+import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './connection.js';
 import type { Format } from './output.js';
+import type { Voices } from './terminal.js';
 
 const EVERY_DEFAULT = '2s';
 /** Often enough to look live; every look asks all nodes anew. */

@@ -4,17 +4,12 @@ import { parseCount, parseSeq, parseUid, type Uid } from '../model/ids.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
 import { RANGE_COUNT_MAX } from '../rpc/limits.js';
-import type { CurrentSeq, SeqRange } from './attempt.js';
-import { Auditor } from './auditor.js';
-import { callOwner, needTable, persist } from './call.js';
-import { callMany } from './call-many.js';
-import { CallScope } from './call-scope.js';
-import { CallTrace } from './call-trace.js';
-import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { type CallMethod, ClientFigures, type SeqClientMetrics } from './figures.js';
+import { FastWay } from './fast-path.js';
+import { type CallMethod, ClientFigures, Emitter, type SeqClientEventName, type SeqClientEvents, type SeqClientMetrics } from './metrics.js';
+import { callMany } from './next-many.js';
 import {
-  CALLS_IN_FLIGHT_MAX,
   type CallOptions,
+  CALLS_IN_FLIGHT_MAX,
   type ClientConfig,
   type ClientTls,
   parseCallOptions,
@@ -25,18 +20,20 @@ import {
   takeFloor,
   type UidCallOptions,
 } from './options.js';
-import { FastWay } from './fast-way.js';
-import type { SetLink } from './set-link.js';
-import { SetLinks } from './set-links.js';
+import { Auditor } from './order-checker.js';
+import { callOwner, CallScope, needTable, persist } from './retry.js';
+import { type SetLink, SetLinks } from './routing/set.js';
+import { CallTrace } from './tracing.js';
+import type { CurrentSeq, SeqRange } from './transport/attempt.js';
 
 export type { Clock } from '../base/clock.js';
 export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
-export type { CurrentSeq, SeqRange } from './attempt.js';
-export type { Given, MonotonicityViolation } from './auditor.js';
-export type { SeqClientEventName, SeqClientEvents } from './events.js';
-export type { CallMethod, SeqClientMetrics } from './figures.js';
+export type { CurrentSeq, SeqRange } from './transport/attempt.js';
+export type { Given, MonotonicityViolation } from './order-checker.js';
+export type { SeqClientEventName, SeqClientEvents } from './metrics.js';
+export type { CallMethod, SeqClientMetrics } from './metrics.js';
 export type { CallOptions, ClientTls, RetryOptions, SeqClientOptions, UidCallOptions } from './options.js';
 
 /** What a caller is told to wait, in ms, when too many calls are in flight. */

@@ -3,8 +3,8 @@ import { SeqError, show } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
 import { splitAddress } from '../model/address.js';
 import { parseFloor, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
-import { TlsIdentity } from '../rpc/tls-identity.js';
-import { dialWire, grpcWire, type Wire } from '../rpc/wire.js';
+import { TlsIdentity } from '../rpc/auth/tls.js';
+import { dialWire, grpcWire, type Wire } from '../rpc/transport.js';
 
 export interface RetryOptions {
   /** How often one call tries before it gives up, the first time included; in [1, 1000]. A followed redirect belongs to its try. Default 32. */

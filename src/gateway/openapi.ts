@@ -1,12 +1,9 @@
-import { ERRORS, type ErrorCode } from '../base/errors.js';
-import { ACCESS } from '../rpc/access.js';
-import { type Fields, type JsonSchema, NO_FIELDS } from './fields.js';
-import { HTTP_STATUS } from './http-error.js';
-import { PreparedJson } from './json.js';
+import { type ErrorCode, ERRORS } from '../base/errors.js';
+import { ACCESS } from '../rpc/auth/access.js';
+import { type Example, objectSchema, route, type Route, ROUTES } from './endpoints.js';
+import { type Fields, type JsonSchema, NO_FIELDS, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
 import { GATEWAY_LIMITS } from './limits.js';
-import { type Example, objectSchema, type Route, route } from './route.js';
-import { ROUTES } from './routes.js';
-import { ref, SCHEMAS } from './schemas.js';
+import { HTTP_STATUS, PreparedJson } from './response.js';
 
 /** The header, and the parameter of a query, that say how long a caller waits. */
 export const TIMEOUT_HEADER = 'Seqsvr-Timeout';
@@ -48,6 +45,57 @@ export const ALL_ROUTES: readonly Route[] = [
     run: () => (prepared ??= new PreparedJson(OPENAPI)),
   }),
 ];
+
+const UID = UID_SCHEMA;
+const SEQ = SEQ_SCHEMA;
+
+const UINT64: JsonSchema = { type: 'string', pattern: '^(0|[1-9]\\d{0,19})$' };
+
+const COUNT: JsonSchema = { type: 'integer', minimum: 0 };
+
+const TEXT: JsonSchema = { type: 'string' };
+
+const EPOCH: JsonSchema = { ...UINT64, description: 'Counts the owners of a section.' };
+
+/** What answers look like, by name. */
+export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
+  Sequence: objectSchema({ uid: UID, seq: { ...SEQ, description: 'The last number handed out: `last`.' }, first: SEQ, last: SEQ }),
+  CurrentSequence: objectSchema({ uid: UID, seq: SEQ, exact: { type: 'boolean', description: 'false: `seq` is an upper bound.' } }),
+  SequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('SequenceItem'), ref('FailedItem')] } } }),
+  SequenceItem: objectSchema({ uid: UID, seq: SEQ }),
+  FailedItem: objectSchema({ uid: UID, error: ref('Error') }),
+  RoutingTable: objectSchema(
+    {
+      version: objectSchema({ generation: UINT64, value: UINT64 }),
+      geometry: objectSchema({ firstUid: UID, lastUid: UID, uidsPerSection: COUNT }),
+      routes: { type: 'array', items: ref('SectionRoute') },
+      nextSection: { ...COUNT, description: 'There is more: ask again with `fromSection` of this.' },
+    },
+    ['nextSection'],
+  ),
+  SectionRoute: objectSchema({
+    firstSection: COUNT,
+    lastSection: COUNT,
+    firstUid: UID,
+    lastUid: UID,
+    alloc: { ...TEXT, description: "The AllocSvr that serves them; '' while nobody does." },
+    address: { ...TEXT, description: 'Its gRPC address.' },
+    epoch: EPOCH,
+  }),
+  Error: objectSchema(
+    {
+      code: { type: 'string', enum: [...Object.keys(ERRORS), 'INTERNAL'] },
+      message: TEXT,
+      retryable: { type: 'boolean', description: 'The same request may succeed later.' },
+      definite: { type: 'boolean', description: 'true: nothing was handed out. false: a number may have been taken and lost, which costs a gap.' },
+      retryAfterMs: { ...COUNT, description: 'When to come again, where the server says so.' },
+    },
+    ['retryAfterMs'],
+  ),
+  Readiness: objectSchema({ ready: { type: 'boolean', description: 'true; who is not answers 503.' } }),
+  Description: { type: 'object', description: 'OpenAPI 3.1.' },
+  ErrorAnswer: objectSchema({ error: ref('Error') }),
+};
 
 /** The gateway in OpenAPI 3.1, made from the routes. */
 export const OPENAPI = {
@@ -141,4 +189,8 @@ function errorsText(): string {
   const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => !INTERNAL.includes(code));
   const lines = codes.map((code) => `- ${HTTP_STATUS[code]} \`${code}\`: ${ERRORS[code].doc}`).sort();
   return `Why not. A request that is wrong as HTTP has 404, 405, 408, 413, 415 or 431 instead of 400.\n\n${lines.join('\n')}`;
+}
+
+export function ref(name: string): JsonSchema {
+  return { $ref: `#/components/schemas/${name}` };
 }

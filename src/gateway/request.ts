@@ -2,10 +2,10 @@ import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import { SeqError, show } from '../base/errors.js';
 import { allowed, methodOf, targetOf } from '../base/request-target.js';
 import { isLoopback } from '../model/address.js';
-import { HttpRefusal, refusal } from './http-error.js';
+import type { RawRequest, Route } from './endpoints.js';
 import type { GatewayLimits } from './limits.js';
 import { ALL_ROUTES, TIMEOUT_HEADER, TIMEOUT_PARAMETER } from './openapi.js';
-import type { RawRequest, Route } from './route.js';
+import { HttpRefusal, refusal } from './response.js';
 
 const NO_BYTES = Buffer.alloc(0);
 const PATTERNS = ALL_ROUTES.map((route) => ({ route, pattern: patternOf(route.path) }));

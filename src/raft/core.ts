@@ -1,21 +1,15 @@
 import { assert } from '../base/assert.js';
-import type { ConfChange } from './conf-change.js';
-import { trackedFrom, type Tracked } from './conf-changer.js';
+import { type ConfChange, type Tracked, trackedFrom } from './conf-change.js';
 import { campaign } from './election.js';
+import { applyConfChange, broadcastHeartbeat, propose, proposeConfChange, readIndex, transferLeader } from './leader.js';
 import { type LogReader, RaftLog } from './log.js';
 import type { Body, Message } from './message.js';
 import { type RaftOptions, type RaftSettings, settingsOf } from './options.js';
 import { Progress } from './progress.js';
-import { propose, proposeConfChange } from './proposals.js';
 import { jointVoteResult, type JointVoters } from './quorum.js';
 import { ReadQueue, type ReadState } from './read-queue.js';
-import { readIndex } from './reads.js';
-import type { AppendAck, Proposed, Ready, Stepped } from './ready.js';
-import { Outbox, type Shown } from './outbox.js';
-import { applyConfChange } from './reconfigure.js';
-import { broadcastHeartbeat } from './replication.js';
+import { type AppendAck, Outbox, type Proposed, type Ready, type Shown, type Stepped } from './ready.js';
 import { step } from './step.js';
-import { transferLeader } from './transfer.js';
 import type { ConfState, Entry, HardState, Index, NodeId, Proposal, Role, Term } from './types.js';
 
 export type { RaftOptions } from './options.js';

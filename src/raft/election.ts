@@ -1,7 +1,7 @@
 import type { RaftCore } from './core.js';
+import { appendOwn, broadcastAppend } from './leader.js';
 import type { MessageOf } from './message.js';
 import { jointIds, jointVoteResult } from './quorum.js';
-import { appendOwn, broadcastAppend } from './replication.js';
 
 /** preVote: would you vote for me? transfer: the leader asked for this election itself, and it cannot wait. */
 type Round = 'preVote' | 'vote' | 'transfer';

@@ -1,6 +1,7 @@
+import { isPossible, trackedFrom } from './conf-change.js';
 import type { RaftCore } from './core.js';
+import { campaign } from './election.js';
 import type { Append, MessageOf } from './message.js';
-import { isPossible, trackedFrom } from './conf-changer.js';
 import type { Index, NodeId, Snapshot } from './types.js';
 
 /** Entries from the leader of this term (Raft 5.3). */
@@ -75,4 +76,9 @@ function isWellFormed({ previousIndex, previousTerm, entries, term }: Append & {
     lastTerm = entry.term;
     return isNext;
   });
+}
+
+/** Whoever else campaigns in this term has asked for pre-votes first; this node was asked to. */
+export function onTimeoutNow(core: RaftCore): void {
+  if (core.role === 'follower') campaign(core, 'transfer');
 }

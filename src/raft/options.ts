@@ -1,6 +1,7 @@
 import type { Random } from '../base/random.js';
+import type { ConfChangeStep } from './conf-change.js';
 import type { RaftCore } from './core.js';
-import type { TraceEvent } from './trace.js';
+import type { Message } from './message.js';
 import type { NodeId, Snapshot } from './types.js';
 
 /** What a core must be told. */
@@ -72,3 +73,14 @@ const OURS: Modes = {
 export function settingsOf(options: RaftOptions): RaftSettings {
   return { ...OURS, ...options };
 }
+
+/**
+ * What a core did, in the words of etcd's TLA+ trace format (raft.md 3.2). Called with the core right after the change,
+ * or right before where that format says so. Always called as `options.trace?.({ ... }, core)`: without a listener nothing
+ * is even built.
+ */
+export type TraceEvent =
+  | { readonly name: 'InitState' | 'BecomeFollower' | 'BecomeCandidate' | 'BecomeLeader' | 'Replicate' | 'Commit' | 'Ready' }
+  | { readonly name: 'ChangeConf'; readonly steps: readonly ConfChangeStep[] }
+  | { readonly name: 'ApplyConfChange'; readonly voters: readonly NodeId[] }
+  | { readonly name: 'Send' | 'Receive'; readonly message: Message };

@@ -1,13 +1,10 @@
 import { assert, unreachable } from '../base/assert.js';
 import type { RaftCore } from './core.js';
 import { onVote, onVoteReply } from './election.js';
-import { onAppend, onHeartbeat, onSnapshot } from './follower.js';
+import { onAppend, onHeartbeat, onSnapshot, onTimeoutNow } from './follower.js';
+import { onAppendReply, onHeartbeatReply, onReadIndexReply, propose, readIndex, transferLeader } from './leader.js';
 import { isReply, type Message } from './message.js';
-import { propose } from './proposals.js';
-import { onReadIndexReply, readIndex } from './reads.js';
 import type { Stepped } from './ready.js';
-import { onAppendReply, onHeartbeatReply } from './replication.js';
-import { onTimeoutNow, transferLeader } from './transfer.js';
 
 /** Takes in one message: the term rules first (Raft 5.1), which may answer or drop it; then what its type asks for. */
 export function step(core: RaftCore, message: Message): Stepped {

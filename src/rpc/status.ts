@@ -1,7 +1,7 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
-import { ERRORS, type ErrorCode, type Misdirection, optional, SeqError } from '../base/errors.js';
+import { type ErrorCode, ERRORS, type Misdirection, optional, SeqError } from '../base/errors.js';
 import type { Version } from '../model/version.js';
-import { versionFromWire, versionToWire } from './codec.js';
+import { versionFromWire, versionToWire } from './codec/model.js';
 import { ErrorDetail } from './gen/seqsvr/v1/common.js';
 
 /** Carries an ErrorDetail. Without it a status came from gRPC itself, which cannot say if the server acted. */
@@ -98,6 +98,7 @@ export function errorToDetail(error: SeqError, routingVersion?: Version): ErrorD
     redirectAddress: error.redirect?.address ?? '',
     routingVersion: routingVersion === undefined ? undefined : versionToWire(routingVersion),
     message: error.message,
+    ...optional('superseded', error.superseded),
     ...optional('misdirected', error.misdirected),
   };
 }
@@ -114,6 +115,8 @@ export function errorFromDetail(detail: ErrorDetail): SeqError {
     known ? detail.message : `unknown error code '${detail.code}': ${detail.message}`,
     {
       definite: detail.definite,
+      // A StoreSvr of 0.1.0 has no field for it, and begins its message so.
+      superseded: detail.superseded ?? (detail.code === 'NOT_OWNER' && detail.message.startsWith('superseded: ')),
       ...optional('retryAfterMs', detail.retryAfterMs === 0 ? undefined : detail.retryAfterMs),
       ...optional('redirect', detail.redirectAddress === '' ? undefined : { id: detail.redirectId, address: detail.redirectAddress }),
       ...optional('seenVersion', detail.routingVersion && versionFromWire(detail.routingVersion)),

@@ -1,5 +1,4 @@
-import type { RaftEvent } from '../raft/ports.js';
-import type { DropReason, RefusalReason } from './peer-notices.js';
+import type { RaftEvent } from '../raft/driver/ports.js';
 
 /** What a StoreSvr tells the world: the log, the metrics and the checkers read the same stream. */
 export type StoreEvent =
@@ -59,3 +58,31 @@ export type StoreEvent =
   | { readonly type: 'movePlanned'; readonly sectionCount: number; readonly reason: string; readonly version: string }
   | { readonly type: 'sectionsReleased'; readonly allocId: string; readonly releasedCount: number; readonly refusedCount: number }
   | { readonly type: 'commandRefused'; readonly command: string; readonly code: string; readonly why: string };
+
+/** Why a peer, or a stream of it, was not believed. */
+export type RefusalReason =
+  /** Of another cluster. */
+  | 'otherCluster'
+  /** It looks for another node, or for another data directory of this one. */
+  | 'otherNode'
+  /** The cluster knows another data directory for its id: it was wiped or replaced. */
+  | 'wrongUuid'
+  /** Its certificate is another store's. */
+  | 'otherName'
+  /** No member. */
+  | 'unknownMember'
+  /** The cluster has removed it; it was told so. */
+  | 'removed'
+  /** Its program does not know the level of the cluster. */
+  | 'oldProgram'
+  /** No version of the peer protocol that both speak. */
+  | 'wireVersion'
+  /** Bytes that are no frame, or a frame that has no business there. */
+  | 'badFrame'
+  /** It did not say who it is in time. */
+  | 'silent'
+  /** As many streams or strangers as this node takes are here already. */
+  | 'tooMany';
+
+/** Why a message was not sent: no connection, too much waits, larger than any frame, or an id that nobody has. */
+export type DropReason = 'down' | 'full' | 'tooLarge' | 'unknownPeer';

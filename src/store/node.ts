@@ -1,37 +1,37 @@
-import { every, type Clock, sleep } from '../base/clock.js';
+import { type Clock, every, sleep } from '../base/clock.js';
 import { optional, SeqError } from '../base/errors.js';
-import type { Observer } from '../base/observe.js';
+import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import type { UnderWay } from '../base/under-way.js';
 import { NEWEST_LEVEL } from '../model/cluster-level.js';
+import { sectionCountOf } from '../model/geometry.js';
 import type { LeaseTerms } from '../model/lease.js';
+import { showVersion, type Version } from '../model/version.js';
 import type { ConfChange } from '../raft/conf-change.js';
-import { type Applied, RaftDriver } from '../raft/driver.js';
+import { type Applied, RaftDriver } from '../raft/driver/driver.js';
+import type { RaftEvent } from '../raft/driver/ports.js';
+import { mostCaughtUp } from '../raft/leader.js';
 import { LogLostError } from '../raft/log.js';
-import type { RaftEvent } from '../raft/ports.js';
-import { mostCaughtUp } from '../raft/transfer.js';
 import type { NodeId } from '../raft/types.js';
-import type { Command, Member } from './command.js';
-import { encodeCommand } from './command-codec.js';
-import { type Identity, isJoiner } from './data-dir.js';
+import type { Wire } from '../rpc/transport.js';
+import { type Bootstrap, checkMembers, type ConfiguredMember, Founding } from './bootstrap.js';
+import { LevelKeeper, type LevelNotes, type LevelNotesFile, type LevelPeer } from './cluster-level.js';
 import type { StoreEvent } from './events.js';
-import { LevelKeeper, type LevelPeer } from './level-keeper.js';
-import type { LevelNotes, LevelNotesFile } from './level-notes.js';
-import type { Opened } from './level-storage.js';
-import type { Wire } from '../rpc/wire.js';
-import { DamageError } from './damage.js';
-import { Divergence } from './divergence.js';
-import { GrowthMeter } from './growth.js';
-import { type Bootstrap, checkMembers, type ConfiguredMember, Founding } from './founding.js';
-import type { MembershipAdmin } from './member-view.js';
-import { GroupAdmin } from './membership-admin.js';
-import type { PeerMember } from './peer-admission.js';
-import { PeerTransport } from './peer-transport.js';
-import { type AppliedEntry, Replica } from './replica.js';
-import type { StateCopy } from './snapshot-source.js';
-import type { StoreState } from './state.js';
-import type { Result } from './state-machine.js';
-import { tell } from './telling.js';
+import { GroupAdmin, type MembershipAdmin } from './membership.js';
+import type { PeerMember } from './peer/handshake.js';
+import { PeerTransport } from './peer/transport.js';
+import { GrowthMeter } from './snapshot/growth.js';
+import type { StateCopy } from './snapshot/source.js';
+import { encodeCommand } from './state/command-codec.js';
+import type { Command, Member } from './state/command.js';
+import { Divergence } from './state/consistency-check.js';
+import type { MembershipChange } from './state/membership-change.js';
+import { type AppliedEntry, Replica } from './state/replica.js';
+import type { Result } from './state/state-machine.js';
+import type { StoreState } from './state/state.js';
+import { type Identity, isJoiner } from './storage/data-dir.js';
+import { DamageError } from './storage/errors.js';
+import type { Opened } from './storage/raft-storage.js';
 
 /** How often the leader looks after its members, and every node tells the hash of its state, in ms. */
 const MEMBER_CHECK_EVERY_MS = 1_000;
@@ -456,4 +456,42 @@ function ticksOf(options: { readonly heartbeatMs: number; readonly electionMinMs
   readonly electionTicks: number;
 } {
   return { heartbeatTicks: 2, electionTicks: Math.max(3, Math.ceil(options.electionMinMs / tickMsOf(options))) };
+}
+
+/** Says what an applied entry did, to whoever reads the events. `version`: of the state after it. */
+export function tell(applied: Exclude<AppliedEntry, { type: 'restored' }>, version: Version, observe: Observer<StoreEvent>): void {
+  const { result } = applied;
+  const type = applied.type === 'command' ? applied.command.type : applied.change.type;
+  if (result.type === 'refused') return observe({ type: 'commandRefused', command: type, code: result.code, why: result.why });
+  if (applied.type === 'membership') tellChange(applied.change, observe);
+  else tellCommand(applied.command, result, { version: showVersion(version), observe });
+}
+
+function tellChange(change: MembershipChange, observe: Observer<StoreEvent>): void {
+  if (change.type === 'add') {
+    const { id, name, nodeUuid } = change.member;
+    observe({ type: 'memberAdded', nodeId: id, name, nodeUuid });
+  }
+  if (change.type === 'promote') observe({ type: 'memberPromoted', nodeId: change.id });
+  if (change.type === 'replace') observe({ type: 'memberReplacing', nodeId: change.id, oldId: change.oldId });
+  if (change.type === 'remove') observe({ type: 'memberRemoved', nodeId: change.id });
+}
+
+function tellCommand(
+  command: Command,
+  result: Result,
+  { version, observe }: { readonly version: string; readonly observe: Observer<StoreEvent> },
+): void {
+  if (command.type === 'init') observe({ type: 'initialised', clusterId: command.clusterId, sectionCount: sectionCountOf(command.geometry) });
+  if (command.type === 'register')
+    observe({ type: 'allocRegistered', allocId: command.allocId, incarnation: command.incarnation, address: command.address });
+  if (command.type === 'assign' && result.type === 'decided')
+    observe({ type: 'sectionsAssigned', sectionCount: result.sectionCount, reason: command.reason, version });
+  if (command.type === 'planMove' && result.type === 'decided')
+    observe({ type: 'movePlanned', sectionCount: result.sectionCount, reason: command.reason, version });
+  if (command.type === 'member') observe({ type: 'memberKnown', nodeId: command.id, nodeUuid: command.nodeUuid, peerAddress: command.peerAddress });
+  if (command.type === 'drain') observe({ type: 'allocDraining', allocId: command.allocId, incarnation: command.incarnation });
+  if (command.type === 'raiseLevel') observe({ type: 'levelRaised', level: command.level, reason: command.reason });
+  if (command.type === 'release' && result.type === 'released')
+    observe({ type: 'sectionsReleased', allocId: command.allocId, releasedCount: result.releasedCount, refusedCount: result.refusedCount });
 }

@@ -1,9 +1,6 @@
-import { ADVANCE, type Answers, answersOf, Columns, EXACT, firstOf, highestBefore, keyOf } from './answers.js';
-import type { Operation } from './operation.js';
-import { orderOf } from './order.js';
-import type { Violation } from './violation.js';
+import type { Operation, Violation } from './history.js';
 
-export { showViolations, type Violation } from './violation.js';
+export { showViolations, type Violation } from './history.js';
 
 /**
  * Is a recorded history one that a correct sequence service can give? Exact, in O(n log n), each uid by itself
@@ -266,4 +263,202 @@ function compare(one: bigint, other: bigint): number {
 /** For places that are known to be there. */
 function at<Item>(list: ArrayLike<Item>, place: number): Item {
   return list[place] as Item;
+}
+
+/** An exact `current`. */
+export const EXACT = 1;
+/** What an advance answered; its `exact` says nothing. */
+export const ADVANCE = 2;
+
+/**
+ * A whole history as columns, filled in one walk over its operations: with a million of them it is memory that takes the time, and who
+ * walks uid by uid waits for each object.
+ */
+export class Columns {
+  readonly operations: readonly Operation[];
+  readonly firsts: BigInt64Array;
+  readonly keys: BigInt64Array;
+  readonly invoked: Float64Array;
+  readonly returned: Float64Array;
+  /** What a value is: EXACT, ADVANCE, or 0 for any other answer. */
+  readonly marks: Uint8Array;
+
+  constructor(operations: readonly Operation[]) {
+    const { length } = operations;
+    this.operations = operations;
+    this.firsts = new BigInt64Array(length);
+    this.keys = new BigInt64Array(length);
+    this.invoked = new Float64Array(length);
+    this.returned = new Float64Array(length);
+    this.marks = new Uint8Array(length);
+  }
+
+  /** Call it for each answered operation whose numbers fit into 63 bits. */
+  set(index: number, operation: Operation): void {
+    const { outcome } = operation;
+    this.firsts[index] = firstOf(operation);
+    this.keys[index] = keyOf(operation);
+    this.invoked[index] = operation.invokedNs;
+    this.returned[index] = operation.returnedNs;
+    this.marks[index] = operation.call === 'advance' ? ADVANCE : outcome.type === 'value' && outcome.exact ? EXACT : 0;
+  }
+}
+
+/**
+ * The answered operations of one uid, each by its place: ranges come first, then values. Numbers are given as ranks among all numbers
+ * that occur, which compare as the numbers do and are small.
+ */
+export interface Answers {
+  readonly count: number;
+  /** Places below it are ranges, [first, key]. From it on they are values, first = key. */
+  readonly rangeCount: number;
+  readonly firsts: Uint32Array;
+  readonly keys: Uint32Array;
+  readonly rankCount: number;
+  readonly marks: Uint8Array;
+  readonly invoked: Float64Array;
+  readonly returned: Float64Array;
+  /** Places in the order of return. */
+  readonly byReturn: Uint32Array;
+  readonly operationAt: (place: number) => Operation;
+}
+
+/** `ranges` and `values`: where in the columns the operations of the uid are. */
+export function answersOf(columns: Columns, { ranges, values }: { readonly ranges: readonly number[]; readonly values: readonly number[] }): Answers {
+  const indices = ranges.concat(values);
+  const count = indices.length;
+  const numbers = new BigInt64Array(count * 2);
+  const invoked = new Float64Array(count);
+  const returned = new Float64Array(count);
+  const marks = new Uint8Array(count);
+  for (let place = 0; place < count; place += 1) {
+    const index = indices[place] as number;
+    numbers[place] = columns.firsts[index] as bigint;
+    numbers[count + place] = columns.keys[index] as bigint;
+    invoked[place] = columns.invoked[index] as number;
+    returned[place] = columns.returned[index] as number;
+    marks[place] = columns.marks[index] as number;
+  }
+  const { ranks, rankCount } = ranksOf(numbers);
+  const operationAt = (place: number): Operation => columns.operations[indices[place] as number] as Operation;
+  const byPlace = { firsts: ranks.subarray(0, count), keys: ranks.subarray(count), marks, invoked, returned, operationAt };
+  return { count, rangeCount: ranges.length, rankCount, byReturn: orderOf(returned), ...byPlace };
+}
+
+/** The first number of an answer; of a value, itself. */
+export function firstOf(operation: Operation): bigint {
+  const { outcome } = operation;
+  return outcome.type === 'numbers' ? outcome.first : keyOf(operation);
+}
+
+/** The last number of an answer; of a value, itself. */
+export function keyOf({ outcome }: Operation): bigint {
+  if (outcome.type === 'numbers') return outcome.last;
+  return outcome.type === 'value' ? outcome.seq : 0n;
+}
+
+/**
+ * For each moment the place of the answer with the highest key that had returned strictly before it; -1: none had. A sweep through time.
+ */
+export function highestBefore(answers: Answers, moments: Float64Array): Int32Array {
+  const { keys, returned, byReturn } = answers;
+  const found = new Int32Array(moments.length);
+  let next = 0;
+  let highest = -1;
+  for (const at of orderOf(moments)) {
+    const moment = moments[at] as number;
+    for (; next < byReturn.length; next += 1) {
+      const place = byReturn[next] as number;
+      if ((returned[place] as number) >= moment) break;
+      if (highest === -1 || (keys[place] as number) > (keys[highest] as number)) highest = place;
+    }
+    found[at] = highest;
+  }
+  return found;
+}
+
+/** Below this many keys a comparison sort is quicker than eight rounds of counting. */
+const COUNTING_MIN = 256;
+const DIGITS = 8;
+const DIGIT_VALUES = 256;
+/** Where the low word of a 64-bit value lies in memory; the high one is beside it. */
+const LOW_WORD = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1 ? 0 : 1;
+const SIGN = 0x8000_0000;
+
+/** The places of the keys in ascending order of key; equal keys keep their order. O(n): a radix sort. No key is NaN. */
+export function orderOf(keys: Float64Array | BigInt64Array): Uint32Array {
+  // Loops here and below, for TypedArray.from goes by iterator and takes ten times as long.
+  const places = new Uint32Array(keys.length);
+  for (let at = 0; at < places.length; at += 1) places[at] = at;
+  if (keys.length < COUNTING_MIN) return places.sort((one, other) => compareInOrder(keys[one], keys[other]) || one - other);
+  const { low, high } = sortableWords(keys);
+  let [from, to] = [places, new Uint32Array(keys.length)];
+  for (let digit = 0; digit < DIGITS; digit += 1) {
+    const starts = startsOf(digit < 4 ? low : high, (digit % 4) * 8);
+    if (starts === undefined) continue;
+    place(from, { to, starts, words: digit < 4 ? low : high, shift: (digit % 4) * 8 });
+    [from, to] = [to, from];
+  }
+  return from;
+}
+
+/** The place of each key among the different keys, from 0; equal keys share one. */
+export function ranksOf(keys: BigInt64Array): { readonly ranks: Uint32Array; readonly rankCount: number } {
+  const ranks = new Uint32Array(keys.length);
+  let rankCount = 0;
+  let last: bigint | undefined;
+  for (const at of orderOf(keys)) {
+    const key = keys[at];
+    if (key !== last) rankCount += 1;
+    last = key;
+    ranks[at] = rankCount - 1;
+  }
+  return { ranks, rankCount };
+}
+
+/** Two words for each key that compare, without a sign, as the keys do: a negative double has all its bits turned over, everything else the sign. */
+function sortableWords(keys: Float64Array | BigInt64Array): { readonly low: Uint32Array; readonly high: Uint32Array } {
+  const words = new Uint32Array(keys.buffer, keys.byteOffset, keys.length * 2);
+  const low = new Uint32Array(keys.length);
+  const high = new Uint32Array(keys.length);
+  const isDouble = keys instanceof Float64Array;
+  for (let at = 0; at < keys.length; at += 1) {
+    const lowWord = words[at * 2 + LOW_WORD] as number;
+    const highWord = words[at * 2 + 1 - LOW_WORD] as number;
+    const isTurned = isDouble && highWord >= SIGN;
+    low[at] = isTurned ? ~lowWord : lowWord;
+    high[at] = isTurned ? ~highWord : highWord ^ SIGN;
+  }
+  return { low, high };
+}
+
+/** Where the keys with each value of the digit begin; undefined when all have the same. */
+function startsOf(words: Uint32Array, shift: number): Uint32Array | undefined {
+  const starts = new Uint32Array(DIGIT_VALUES);
+  for (const word of words) starts[(word >>> shift) & 0xff] = (starts[(word >>> shift) & 0xff] as number) + 1;
+  let sum = 0;
+  for (let value = 0; value < DIGIT_VALUES; value += 1) {
+    const count = starts[value] as number;
+    if (count === words.length) return undefined;
+    starts[value] = sum;
+    sum += count;
+  }
+  return starts;
+}
+
+function place(
+  from: Uint32Array,
+  { to, starts, words, shift }: { readonly to: Uint32Array; readonly starts: Uint32Array; readonly words: Uint32Array; readonly shift: number },
+): void {
+  for (const at of from) {
+    const value = ((words[at] as number) >>> shift) & 0xff;
+    const start = starts[value] as number;
+    to[start] = at;
+    starts[value] = start + 1;
+  }
+}
+
+function compareInOrder(one: number | bigint | undefined, other: number | bigint | undefined): number {
+  if (one === undefined || other === undefined || one === other) return 0;
+  return one < other ? -1 : 1;
 }

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { every, systemClock as clock } from '../../src/base/clock.js';
 import { systemRandom } from '../../src/base/random.js';
 import type { AllocId, Incarnation, SectionId } from '../../src/model/ids.js';
-import type { Caller, StoreClient } from '../../src/store/client.js';
+import type { Caller, StoreClient } from '../../src/store/client/client.js';
 import { NodeProcess } from '../jepsen/node-process.js';
 import { freePorts } from '../jepsen/ports.js';
 import { until } from '../jepsen/until.js';

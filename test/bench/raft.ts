@@ -1,9 +1,9 @@
 import { writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
-import { quietGrpc } from '../../src/rpc/server.js';
-import { startEtcd } from './etcd.js';
+import { quietGrpc } from '../../src/rpc/server/server.js';
 import { findEtcd } from './etcd-program.js';
+import { startEtcd } from './etcd.js';
 import type { Measurement } from './figures.js';
 import { startFloor } from './floor.js';
 import { runLoad } from './load.js';

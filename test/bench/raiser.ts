@@ -1,7 +1,7 @@
 import { systemClock as clock } from '../../src/base/clock.js';
 import { systemRandom } from '../../src/base/random.js';
 import type { Epoch, SectionId, Seq } from '../../src/model/ids.js';
-import { type Caller, StoreClient } from '../../src/store/client.js';
+import { type Caller, StoreClient } from '../../src/store/client/client.js';
 
 /** A commit that takes longer is a failure of the run, not a figure. */
 const TIMEOUT_MS = 10_000;

@@ -1,5 +1,5 @@
-import type { Shape } from '../../src/cli/json-shapes.js';
-import { mismatches } from '../transcript/shape.js';
+import type { Shape } from '../cli/json-shapes.js';
+import { mismatches } from '../cli/shape.js';
 import type { Told } from './seqctl.js';
 
 /** A command line of seqctl, tried by one version on nodes of the other. */

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
+import { openDevCluster } from '../cli/cluster.js';
 import { PROGRAM } from '../jepsen/node-process.js';
-import { openDevCluster } from '../transcript/cluster.js';
 import { figure } from './figure.js';
 import { type Released, releasedOrSkip } from './released.js';
 

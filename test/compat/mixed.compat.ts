@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import { systemRandom } from '../../src/base/random.js';
 import { SeqClient } from '../../src/client/client.js';
-import { decodeCommand } from '../../src/store/command-codec.js';
-import { findIdentity, openDataDir } from '../../src/store/data-dir.js';
-import { LevelStorage } from '../../src/store/level-storage.js';
+import { decodeCommand } from '../../src/store/state/command-codec.js';
+import { findIdentity, openDataDir } from '../../src/store/storage/data-dir.js';
+import { LevelStorage } from '../../src/store/storage/raft-storage.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { History } from '../jepsen/history.js';

@@ -1,4 +1,4 @@
-import type { Shape } from '../../src/cli/json-shapes.js';
+import type { Shape } from '../cli/json-shapes.js';
 import { loadVersion, type Version } from './surface/version.js';
 
 /** What a command line ended with. */

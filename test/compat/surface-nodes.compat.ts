@@ -7,7 +7,7 @@ import { SeqClient } from '../../src/client/client.js';
 import { alerts, metricsIn, panelExpressions, recordings, shownMetrics } from '../deploy/monitoring.js';
 import { projectRoot } from '../project-root.js';
 import { faultsOf } from '../unit/gateway/json-schema.js';
-import { readPage } from '../unit/ops/page.js';
+import { readPage } from '../unit/telemetry/page.js';
 import { figure } from './figure.js';
 import { type Released, releasedOrSkip } from './released.js';
 import { type Cluster, startCluster } from './surface/cluster.js';

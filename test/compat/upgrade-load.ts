@@ -1,4 +1,4 @@
-import type { Operation } from '../../src/verify/operation.js';
+import type { Operation } from '../../src/verify/history.js';
 import type { History } from '../jepsen/history.js';
 import { pause, until } from '../jepsen/until.js';
 

@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import * as thisClient from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/operation.js';
+import type { Operation } from '../../src/verify/history.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { History } from '../jepsen/history.js';
 import { PROGRAM } from '../jepsen/node-process.js';

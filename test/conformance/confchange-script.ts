@@ -1,4 +1,4 @@
-import { applySimple, type Changed, enterJoint, leaveJoint, type Refused, type Tracked } from '../../src/raft/conf-changer.js';
+import { applySimple, type Changed, enterJoint, leaveJoint, type Refused, type Tracked } from '../../src/raft/conf-change.js';
 import { EMPTY_CONF_STATE } from '../../src/raft/types.js';
 import { Args } from './args.js';
 import { describeConfig, parseSteps } from './conf-text.js';

@@ -2,11 +2,11 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { STOP_LIMIT_MS } from '../../src/cli/process.js';
-import { judgeTls, tlsUsesOf } from '../../src/cli/tls-findings.js';
+import { judgeTls, tlsUsesOf } from '../../src/cli/doctor/tls.js';
+import { STOP_LIMIT_MS } from '../../src/daemon/process.js';
 import { projectRoot } from '../project-root.js';
 import { clusterIn, discordIn, portOf } from './configs.js';
-import { clusterOf, configOf, matches, mountedIn, podsOf, type Rendered, render, secretsIn } from './manifests.js';
+import { clusterOf, configOf, matches, mountedIn, podsOf, render, type Rendered, secretsIn } from './manifests.js';
 import { need, run } from './tools.js';
 
 /** What the hook before a stop takes at most, twice its limit for one command. */

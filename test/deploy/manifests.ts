@@ -1,6 +1,6 @@
 import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
-import { type NodeConfig, parseConfig } from '../../src/cli/config.js';
+import { type NodeConfig, parseConfig } from '../../src/config/config.js';
 import type { Cluster } from './configs.js';
 import { run } from './tools.js';
 

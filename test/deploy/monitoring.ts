@@ -3,10 +3,9 @@ import { join } from 'node:path';
 import { parse } from 'yaml';
 import { z } from 'zod';
 import { systemClock } from '../../src/base/clock.js';
-import { allocTelemetry } from '../../src/cli/alloc-telemetry.js';
-import { storeTelemetry } from '../../src/cli/store-telemetry.js';
+import { allocTelemetry, storeTelemetry } from '../../src/daemon/telemetry.js';
 import { projectRoot } from '../project-root.js';
-import { readPage, type Shown } from '../unit/ops/page.js';
+import { readPage, type Shown } from '../unit/telemetry/page.js';
 
 const annotations = z.strictObject({ summary: z.string(), description: z.string(), runbook_url: z.string() });
 const severity = z.enum(['critical', 'warning', 'info']);
@@ -60,7 +59,7 @@ export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
     (metrics) => metrics.render(),
   );
   // What a backup's schedule writes for a node exporter has no registry.
-  const schedule = readFileSync(join(projectRoot, 'src/cli/snapshot-schedule.ts'), 'utf8');
+  const schedule = readFileSync(join(projectRoot, 'src/cli/snapshot/schedule.ts'), 'utf8');
   const written = [...schedule.matchAll(/# TYPE (\w+) (\w+)/g)].map(([, name = '', type = '']): [string, Shown] => [
     name,
     { type, samples: new Map() },

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { EXIT } from '../../src/cli/exit.js';
-import { STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS } from '../../src/cli/process.js';
+import { EXIT } from '../../src/daemon/exit.js';
+import { STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS } from '../../src/daemon/process.js';
 import { projectRoot } from '../project-root.js';
 import { need, run } from './tools.js';
 

@@ -1,9 +1,9 @@
 import { EventEmitter } from 'node:events';
-import type { Service } from '../../src/rpc/server.js';
+import type { Service } from '../../src/rpc/server/service.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { Frame } from './frames.js';
 import { randomMessage, requestTypeOf, type Words } from './messages.js';
-import { mustHold, type Outcome, Broken } from './target.js';
+import { Broken, mustHold, type Outcome } from './target.js';
 
 /** A method of a service as it stands in an input: its number is its place in the list. */
 export interface Method {

@@ -1,14 +1,13 @@
 import type { Clock } from '../../src/base/clock.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import type { Applied } from '../../src/raft/driver.js';
-import type { Command } from '../../src/store/command.js';
-import { encodeCommand } from '../../src/store/command-codec.js';
-import { LevelKeeper } from '../../src/store/level-keeper.js';
-import { levelNotesInMemory, NO_LEVEL_NOTES } from '../../src/store/level-notes.js';
-import type { StoreState } from '../../src/store/state.js';
-import type { Result } from '../../src/store/state-machine.js';
+import type { Applied } from '../../src/raft/driver/driver.js';
+import { LevelKeeper, levelNotesInMemory, NO_LEVEL_NOTES } from '../../src/store/cluster-level.js';
+import { encodeCommand } from '../../src/store/state/command-codec.js';
+import type { Command } from '../../src/store/state/command.js';
+import type { Result } from '../../src/store/state/state-machine.js';
+import type { StoreState } from '../../src/store/state/state.js';
+import { A, B } from '../unit/store/api/placement-fixture.js';
 import { INIT, section } from '../unit/store/fixture.js';
-import { A, B } from '../unit/store/placement-stage.js';
 import { ReplicaWatch } from './watch-replica.js';
 
 /** A leading StoreNode without Raft: what is proposed is applied at once, by two replicas that must agree. */

@@ -1,5 +1,5 @@
-import { DamageError } from '../../src/store/damage.js';
 import { SeqError } from '../../src/base/errors.js';
+import { DamageError } from '../../src/store/storage/errors.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 
 /** What one input came to: begins with `ok` when it was taken, or is the code and the rule of what refused it. */

@@ -1,9 +1,9 @@
+import { isNewer, NO_VERSION, type Version } from '../../src/model/version.js';
 import type { ConfChange } from '../../src/raft/conf-change.js';
 import type { Entry } from '../../src/raft/types.js';
-import { Replica } from '../../src/store/replica.js';
-import type { Section, StoreState } from '../../src/store/state.js';
-import type { Result } from '../../src/store/state-machine.js';
-import { isNewer, NO_VERSION, type Version } from '../../src/model/version.js';
+import { Replica } from '../../src/store/state/replica.js';
+import type { Result } from '../../src/store/state/state-machine.js';
+import type { Section, StoreState } from '../../src/store/state/state.js';
 import { dump } from '../unit/store/fixture.js';
 import { mustHold, type Outcome } from './target.js';
 

@@ -1,4 +1,4 @@
-import { A, B } from '../unit/store/placement-stage.js';
+import { A, B } from '../unit/store/api/placement-fixture.js';
 import { CLUSTER_ID, GENERATION, run } from '../unit/store/fixture.js';
 import type { Words } from './messages.js';
 

@@ -6,7 +6,7 @@ import { systemClock } from '../../src/base/clock.js';
 import { SeqClient, SeqError } from '../../src/client/client.js';
 import type { SectionId } from '../../src/model/ids.js';
 import { waitMsOf } from '../../src/model/lease.js';
-import { type Channel, GrpcChannel } from '../../src/rpc/channel.js';
+import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { SeqServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { TestCluster } from './cluster.js';

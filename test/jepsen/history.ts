@@ -1,7 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { messageOf, SeqError } from '../../src/base/errors.js';
-import { parseHistory } from '../../src/verify/history-file.js';
-import { type Fault, type Operation, type Outcome, operationToLine } from '../../src/verify/operation.js';
+import { type Fault, type Operation, operationToLine, type Outcome, parseHistory } from '../../src/verify/history.js';
 
 /** An operation under way. Exactly one of its methods is to be called, once. */
 export interface Pending {

@@ -3,7 +3,7 @@ import { systemClock } from '../../src/base/clock.js';
 import { SeqClient } from '../../src/client/client.js';
 import type { SectionId } from '../../src/model/ids.js';
 import { DEFAULT_POLICY } from '../../src/model/policy.js';
-import { type Channel, GrpcChannel } from '../../src/rpc/channel.js';
+import { type Channel, GrpcChannel } from '../../src/rpc/client/channel.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { TestCluster } from './cluster.js';

@@ -2,15 +2,15 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { messageOf, SeqError } from '../../src/base/errors.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/operation.js';
-import { timelineHtml } from '../../src/verify/timeline-html.js';
+import type { Operation } from '../../src/verify/history.js';
+import { timelineHtml } from '../../src/verify/timeline.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 import { History } from './history.js';
 import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js';
 import { SetMapLoad } from './set-map-load.js';
 import { pause, until } from './until.js';
-import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 import { Workload } from './workload.js';
+import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
 /** Load must flow before the first fault: so many answered operations. */
 const FLOW_COUNT_MIN = 200;

@@ -1,6 +1,6 @@
 import { systemClock } from '../../src/base/clock.js';
 import { SeqError } from '../../src/base/errors.js';
-import { ChannelPool } from '../../src/rpc/channel-pool.js';
+import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import type { Call } from '../linearizability/model.js';
 import { DEFAULT_LIMITS, search, type Verdict } from '../linearizability/search.js';

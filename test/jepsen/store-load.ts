@@ -2,7 +2,7 @@ import { systemClock } from '../../src/base/clock.js';
 import { SeqError } from '../../src/base/errors.js';
 import { systemRandom } from '../../src/base/random.js';
 import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../src/model/ids.js';
-import { type Caller, StoreClient } from '../../src/store/client.js';
+import { type Caller, StoreClient } from '../../src/store/client/client.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 import { pause, until } from './until.js';
 

@@ -1,6 +1,6 @@
 import { SeqClient, SeqError } from '../../src/client/client.js';
+import type { Operation } from '../../src/verify/history.js';
 import { SeededRandom } from '../unit/seeded-random.js';
-import type { Operation } from '../../src/verify/operation.js';
 import type { History } from './history.js';
 import { pause } from './until.js';
 

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { checkHistory } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/operation.js';
+import type { Operation } from '../../src/verify/history.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 
 const UIDS = 100;

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { anyFreePort } from '../../src/cli/front-door.js';
-import { GRPC_TESTED } from '../../src/rpc/grpc-internals.js';
+import { anyFreePort } from '../../src/cli/dev/proxy.js';
+import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
 import { projectRoot } from '../project-root.js';
 import { PlainStage, STRANGE_VERSION } from './stage.js';
 

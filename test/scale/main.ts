@@ -1,14 +1,14 @@
-import { planAssignment, planLevelling } from '../../src/arbiter/plan.js';
-import { DEFAULT_RAISE_AHEAD_MS, Preallocator } from '../../src/alloc/preallocator.js';
-import { SectionAllocator } from '../../src/alloc/section-allocator.js';
+import { DEFAULT_RAISE_AHEAD_MS, Preallocator } from '../../src/alloc/counters/preallocator.js';
+import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
+import { planAssignment, planLevelling } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
+import { type Seq, type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, waitMsOf } from '../../src/model/lease.js';
-import { type Slot, toEpoch, toSectionId, toSeq, type Seq } from '../../src/model/ids.js';
 import { diffTables, patchTable } from '../../src/model/routing-delta.js';
 import { RoutingIndex, type RoutingTable } from '../../src/model/routing.js';
-import { deltaToWire, tableToWire } from '../../src/rpc/codec.js';
+import { deltaToWire, tableToWire } from '../../src/rpc/codec/model.js';
 import { RoutingDelta, RoutingTable as TableMessage } from '../../src/rpc/gen/seqsvr/v1/common.js';
-import { recordOf } from '../../src/store/records.js';
+import { recordOf } from '../../src/store/state/records.js';
 import { plannedStop } from './planned-stop.js';
 import { ScaledSet } from './set.js';
 

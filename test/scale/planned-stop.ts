@@ -1,13 +1,13 @@
-import { OwnedSections } from '../../src/alloc/owned-sections.js';
-import { SectionAllocator } from '../../src/alloc/section-allocator.js';
-import { planDrain } from '../../src/arbiter/plan.js';
+import { OwnedSections } from '../../src/alloc/counters/owned-sections.js';
+import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
+import { planDrain } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
 import { uidCountOf } from '../../src/model/geometry.js';
-import { toSectionId, type Slot } from '../../src/model/ids.js';
-import type { Caller, ReleasedRun } from '../../src/store/command.js';
+import { type Slot, toSectionId } from '../../src/model/ids.js';
+import type { Caller, ReleasedRun } from '../../src/store/state/command.js';
 import { ScaledSet } from './set.js';
 
-/** Sections of one pull are sealed and released together (alloc/handoff-intake.ts). */
+/** Sections of one pull are sealed and released together (alloc/handoff/receiver.ts). */
 const SECTIONS_PER_PULL = 32;
 
 /** What the planned stop of one AllocSvr comes to, without network and disks. */

@@ -1,17 +1,17 @@
-import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
-import { planAssignment } from '../../src/arbiter/plan.js';
-import type { Situation } from '../../src/arbiter/situation.js';
-import type { ClusterView, Move } from '../../src/arbiter/view.js';
-import { arbiterPortOf } from '../../src/cli/arbiter-port.js';
+import type { ClusterView, Move } from '../../src/arbiter/cluster-view.js';
+import type { Situation } from '../../src/arbiter/planner-input.js';
+import { planAssignment } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
+import { arbiterPortOf } from '../../src/daemon/arbiter.js';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { DEFAULT_GEOMETRY, type Geometry } from '../../src/model/geometry.js';
 import { parseAllocId, parseIncarnation, toSectionId } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS } from '../../src/model/lease.js';
-import type { Caller, Command } from '../../src/store/command.js';
-import { encodeCommand } from '../../src/store/command-codec.js';
 import type { StoreNode } from '../../src/store/node.js';
-import { Replica } from '../../src/store/replica.js';
-import type { StoreState } from '../../src/store/state.js';
+import { encodeCommand } from '../../src/store/state/command-codec.js';
+import type { Caller, Command } from '../../src/store/state/command.js';
+import { Replica } from '../../src/store/state/replica.js';
+import type { StoreState } from '../../src/store/state/state.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 
 const TERM = 1;

@@ -1,9 +1,8 @@
+import { Stopper } from '../../src/base/cancellation.js';
 import { systemClock } from '../../src/base/clock.js';
 import { systemRandom } from '../../src/base/random.js';
-import { Stopper } from '../../src/base/stop.js';
-import { NextCalls } from '../../src/cli/bench-calls.js';
-import { LoadFigures, runLoad } from '../../src/cli/load.js';
-import { Monotony } from '../../src/cli/monotony.js';
+import { LoadFigures, NextCalls, runLoad } from '../../src/cli/bench/load.js';
+import { Monotony } from '../../src/cli/bench/order-checker.js';
 import { SeqClient } from '../../src/client/client.js';
 
 const UID_COUNT = 1_000;

@@ -1,7 +1,7 @@
+import type { SealedCounters } from '../../src/alloc/counters/counters.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
-import type { SavedCounters } from '../../src/alloc/handover.js';
+import type { SavedCounters } from '../../src/alloc/handoff/handoff.js';
 import type { AllocNode } from '../../src/alloc/node.js';
-import type { SealedCounters } from '../../src/alloc/sealed-counters.js';
 import { AllocServer } from '../../src/alloc/server.js';
 import { SeqError } from '../../src/base/errors.js';
 import { type Incarnation, parseIncarnation } from '../../src/model/ids.js';

@@ -1,10 +1,10 @@
 import { optional, SeqError } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Operation, Outcome } from '../../src/verify/operation.js';
+import type { Operation, Outcome } from '../../src/verify/history.js';
 import type { SimNet } from './net.js';
-import { type MachineClock, SimProcess } from './process.js';
 import type { SimOptions } from './options.js';
+import { type MachineClock, SimProcess } from './process.js';
 import type { UnheardOp } from './unheard-frames.js';
 import { type Listeners, simWire } from './wire.js';
 import type { World } from './world.js';

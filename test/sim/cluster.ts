@@ -1,10 +1,10 @@
 import type { AllocEvent } from '../../src/alloc/events.js';
 import { SeqError } from '../../src/base/errors.js';
 import { parseAllocId } from '../../src/model/ids.js';
-import { StoreClient } from '../../src/store/client.js';
+import { StoreClient } from '../../src/store/client/client.js';
 import type { StoreEvent } from '../../src/store/events.js';
 import type { StoreNode } from '../../src/store/node.js';
-import type { Operation } from '../../src/verify/operation.js';
+import type { Operation } from '../../src/verify/history.js';
 import { AllocHost } from './alloc-host.js';
 import { ClientHost, Recorder } from './client-host.js';
 import { SimNet } from './net.js';

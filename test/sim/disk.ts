@@ -1,9 +1,6 @@
-import type { DataDir } from '../../src/store/data-dir.js';
-import { DamageError } from '../../src/store/damage.js';
-import type { Disk, DiskFile } from '../../src/store/disk.js';
-import type { Identity } from '../../src/store/identity-file.js';
-import type { Database, Operation } from '../../src/store/level-database.js';
-import type { Quarantine } from '../../src/store/quarantine.js';
+import type { DataDir, Identity, Quarantine } from '../../src/store/storage/data-dir.js';
+import type { Database, Disk, DiskFile, Operation } from '../../src/store/storage/database.js';
+import { DamageError } from '../../src/store/storage/errors.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { SimProcess } from './process.js';
 

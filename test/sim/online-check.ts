@@ -1,4 +1,4 @@
-import type { Operation } from '../../src/verify/operation.js';
+import type { Operation } from '../../src/verify/history.js';
 
 /**
  * What can be told of each answer as it comes: a number is above all that had returned before its call began. The exact check of the

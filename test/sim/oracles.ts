@@ -1,7 +1,7 @@
 import type { SectionId } from '../../src/model/ids.js';
 import { isNewer, type Version } from '../../src/model/version.js';
-import { checkInvariants, type RaftView, viewOf } from '../../src/raft/invariants.js';
 import type { StoreNode } from '../../src/store/node.js';
+import { checkInvariants, type RaftView, viewOf } from '../unit/raft/invariants.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimProcess } from './process.js';
 import type { StoreHost } from './store-host.js';

@@ -1,6 +1,6 @@
-import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/operation.js';
 import { InvariantError } from '../../src/base/assert.js';
+import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import type { Operation } from '../../src/verify/history.js';
 import { SimCluster } from './cluster.js';
 import type { Fault } from './fault-kinds.js';
 import { FaultInjector } from './faults.js';

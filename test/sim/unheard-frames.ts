@@ -1,4 +1,4 @@
-import { decodeOpsFrame, decodeOpsReply, type OpsFrame } from '../../src/rpc/ops-codec.js';
+import { decodeOpsFrame, decodeOpsReply, type OpsFrame } from '../../src/rpc/codec/exchange.js';
 
 /** An operation that asked for numbers. */
 export interface UnheardOp {

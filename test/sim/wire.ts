@@ -1,10 +1,10 @@
 import { Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
 import { SeqError } from '../../src/base/errors.js';
-import type { CallOptions, Channel } from '../../src/rpc/channel.js';
+import type { CallOptions, Channel } from '../../src/rpc/client/channel.js';
 import { type Meant, setMeant } from '../../src/rpc/misdirected.js';
-import type { RpcServer, ServeOptions } from '../../src/rpc/server.js';
+import type { RpcServer, ServeOptions } from '../../src/rpc/server/server.js';
 import { errorFromWire } from '../../src/rpc/status.js';
-import type { Wire } from '../../src/rpc/wire.js';
+import type { Wire } from '../../src/rpc/transport.js';
 import type { SimNet } from './net.js';
 import type { SimProcess } from './process.js';
 import { openStream } from './stream.js';
@@ -22,7 +22,7 @@ export interface Dialect {
 export type Listeners = Map<string, SimServer>;
 
 type UnaryHandler = (call: object, callback: (error: ServiceError | null, value?: unknown) => void) => void;
-type StreamHandler = (call: unknown) => void;
+export type StreamHandler = (call: unknown) => void;
 
 /** The wire of one process: real messages, encoded and decoded by the real code, over a network that does what a seed says. */
 export function simWire(process: SimProcess, net: SimNet, listeners: Listeners, dialect: Dialect): Wire {
@@ -246,8 +246,6 @@ interface Caller {
   fail(error: ServiceError): void;
   answer(bytes: Buffer): void;
 }
-
-export type { StreamHandler };
 
 export function hostOf(address: string): string {
   return address.slice(0, address.lastIndexOf(':'));

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
-const PLACE = /`([\w-]+\/[\w-]+\.ts):(\w+)`/g;
+const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;
 /** `test/unit/x.test.ts` "a sentence": a test file and the name of a test, or of a group of tests, in it. */
 const PROOF = /`(test\/[\w/.-]+\.ts)` "([^"]+)"/g;
 /** Further names in the file named last. */

@@ -11,33 +11,40 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
   rpc: /^(base|model)\/|^raft\/(types|messages?)\.js$/,
   store: /^(base|model|raft|rpc)\//,
   arbiter: /^(base|model)\//,
-  alloc: /^(base|model|rpc)\/|^store\/client\.js$/,
+  alloc: /^(base|model|rpc)\/|^store\/client\//,
   client: /^(base|model|rpc)\//,
-  ops: /^(base|model|rpc)\//,
+  telemetry: /^(base|model|rpc)\//,
   gateway: /^(base|model|rpc|client)\//,
   verify: /^(base|model)\//,
+  config: /^(base|model|alloc)\//,
+  daemon: /^(?!cli\/)/,
   cli: /./,
 };
 /** The only places that know a package. A package that is not here is not to be used. */
 const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   '@grpc/grpc-js': /^rpc\//,
   '@bufbuild/protobuf': /^rpc\/gen\//,
-  '@peculiar/x509': /^cli\/certificate\.ts$/,
-  'reflect-metadata': /^cli\/certificate\.ts$/,
+  '@peculiar/x509': /^cli\/cert\/x509\.ts$/,
+  'reflect-metadata': /^cli\/cert\/x509\.ts$/,
   '@opentelemetry/api': /^base\/tracing\.ts$/,
-  'classic-level': /^store\/level-/,
+  'classic-level': /^store\/storage\/classic-level\.ts$/,
   yargs: /^cli\//,
-  yaml: /^cli\//,
-  zod: /^cli\//,
-  'csv-parse': /^cli\/import-rows\.ts$/,
-  ioredis: /^cli\/import-redis\.ts$/,
-  pino: /^ops\//,
-  'prom-client': /^ops\//,
+  yaml: /^(cli|config)\//,
+  zod: /^config\//,
+  'csv-parse': /^cli\/import\/tables\.ts$/,
+  ioredis: /^cli\/import\/redis\.ts$/,
+  pino: /^telemetry\//,
+  'prom-client': /^telemetry\//,
 };
 /** Same input, same output: no clock, no dice, no waiting, no outside world. */
-const PURE =
-  /^(model\/|raft\/(?!driver|writer|pending-)|store\/(state|state-machine|command|membership-change|recover-state|divergence|checkpoints)\.ts|arbiter\/(?!arbiter|reign|wishes|port)|alloc\/(counters|counter-page|preallocator|time-guard|load|check-assignment)|client\/(routing-cache|retry|many)\.ts|verify\/)/;
-const IMPURE = /\bawait\b|\basync\b|\bsystemClock\b|\bsystemRandom\b|['"]node:/;
+const PURE = [
+  /^(model|verify|store\/state)\//,
+  /^raft\/(?!driver\/(driver|writer|pending))/,
+  /^arbiter\/(?!arbiter|leader-term|operator-requests|port)/,
+  /^alloc\/counters\/(counters|page|preallocator)/,
+  /^store\/snapshot\/restart-state/,
+];
+const IMPURE = /\bawait\b|\basync\b|\bsystemClock\b|\bsystemRandom\b|['"]node:(?!crypto)/;
 const CLOCK_OR_DICE =
   /\bDate\.|\bnew Date\b|\bperformance\.|\bhrtime\b|\bset(Timeout|Interval|Immediate)\b|\bAbortSignal\.timeout|Math\.random|random(Bytes|UUID|Int)|node:timers/;
 
@@ -78,11 +85,11 @@ describe('the house', () => {
   });
 
   it('lets only the composition roots pick the real clock and dice: cli, and what users import', () => {
-    expect(offences(handMade, (path) => !/^(base|cli|client)\//.test(path), /\bsystem(Clock|Random)\b/)).to.deep.equal([]);
+    expect(offences(handMade, (path) => !/^(base|cli|daemon|client)\//.test(path), /\bsystem(Clock|Random)\b/)).to.deep.equal([]);
   });
 
   it('keeps await, clocks, dice and the outside world out of pure files', () => {
-    expect(offences(handMade, (path) => PURE.test(path), IMPURE)).to.deep.equal([]);
+    expect(offences(handMade, (path) => PURE.some((pure) => pure.test(path)), IMPURE)).to.deep.equal([]);
   });
 
   it('has no index.ts', () => {

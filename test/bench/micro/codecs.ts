@@ -1,9 +1,9 @@
 import { bench, group, summary } from 'mitata';
 import { NO_VERSION } from '../../../src/model/version.js';
-import { versionToWire } from '../../../src/rpc/codec.js';
-import { type Column, ColumnRoom } from '../../../src/rpc/columns.js';
+import { decodeOpsFrame, decodeOpsReply, encodeOpsFrame, encodeOpsReply } from '../../../src/rpc/codec/exchange.js';
+import { versionToWire } from '../../../src/rpc/codec/model.js';
+import { type Column, ColumnRoom } from '../../../src/rpc/codec/protobuf.js';
 import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { decodeOpsFrame, decodeOpsReply, encodeOpsFrame, encodeOpsReply } from '../../../src/rpc/ops-codec.js';
 import { sink } from './sink.js';
 
 const OPS = 256;

@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { SectionCounters } from '../../../src/alloc/counters.js';
+import { SectionCounters } from '../../../src/alloc/counters/counters.js';
 import type { Seq, Slot } from '../../../src/model/ids.js';
 
 const SECTIONS = 100;

@@ -1,5 +1,5 @@
 import { bench, group, summary } from 'mitata';
-import { SectionAllocator } from '../../../src/alloc/section-allocator.js';
+import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';

@@ -1,5 +1,5 @@
 import { bench, group, summary } from 'mitata';
-import { planAssignment, planRebalance } from '../../../src/arbiter/plan.js';
+import { planAssignment, planRebalance } from '../../../src/arbiter/planner.js';
 import { candidate, holdings, situationOf } from '../../unit/arbiter/fixture.js';
 import { sink } from './sink.js';
 

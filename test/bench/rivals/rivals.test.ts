@@ -149,9 +149,9 @@ describe('bench', () => {
 
   it('finds where the time of a profile went, waiting aside', () => {
     const node = (id: number, functionName: string, url = '') => ({ id, callFrame: { functionName, url, lineNumber: 6 } });
-    const nodes = [node(1, '(idle)'), node(2, 'take', 'file:///x/dist/src/alloc/counters.js'), node(3, '')];
+    const nodes = [node(1, '(idle)'), node(2, 'take', 'file:///x/dist/src/alloc/counters/counters.js'), node(3, '')];
     expect(topFramesOf({ nodes, samples: [1, 2, 3, 2], timeDeltas: [100, 30, 10, 40] })).to.deep.equal([
-      { frame: 'take  src/alloc/counters.js:7', share: 70 / 80 },
+      { frame: 'take  src/alloc/counters/counters.js:7', share: 70 / 80 },
       { frame: '(anonymous)', share: 10 / 80 },
     ]);
   });

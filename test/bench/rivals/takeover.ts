@@ -1,7 +1,7 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { OwnedSections } from '../../../src/alloc/owned-sections.js';
-import { SectionAllocator } from '../../../src/alloc/section-allocator.js';
+import { OwnedSections } from '../../../src/alloc/counters/owned-sections.js';
+import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import type { Epoch, SectionId, Seq } from '../../../src/model/ids.js';
 import { spreadOf } from '../figures.js';

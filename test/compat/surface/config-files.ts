@@ -1,4 +1,4 @@
-import type { ConfigKey } from '../../../src/cli/config-keys.js';
+import type { ConfigKey } from '../../../src/config/keys.js';
 
 /** Below everything that a value may be at its least: an election of 3ms lets a lease be 50ms. */
 const STORE = {

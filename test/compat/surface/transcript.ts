@@ -1,12 +1,16 @@
 import { spawnSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { projectRoot } from '../../project-root.js';
 
 /** Tests of the released transcript that hold what is promised: each command line with its exit code and its JSON. What people read may change. */
 const PROMISED = 'seqctl |ends with 130|has exit code 3|is healthy|is degraded';
 /** The check of the words on stderr, as the released transcript has it. */
 const TALK_CHECK = /^ +if \(says !== undefined\) .*\n/m;
+/** Modules that the transcript runs. They come from this build. */
+const UNDER_TEST = ['cli/main', 'cli/program', 'client/client'];
+/** Modules from which the transcript takes its expectations and helpers. They come from the released build. */
+const EXPECTATIONS = ['cli/command-tree', 'cli/front-door', 'cli/help', 'cli/ids', 'cli/json-shapes'];
 
 export interface TranscriptRun {
   readonly passedCount: number;
@@ -20,8 +24,11 @@ export function runTranscript(root: string, folder: string): TranscriptRun {
   mkdirSync(tests, { recursive: true });
   for (const name of ['transcript', 'project-root.ts']) cpSync(join(root, 'test', name), join(tests, name), { recursive: true });
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
-  // Where the tests look for the program that they are about.
-  symlinkSync(join(projectRoot, 'dist', 'src'), join(folder, 'dist', 'src'));
+  for (const module of [...UNDER_TEST, ...EXPECTATIONS]) {
+    const path = join('dist', 'src', `${module}.js`);
+    mkdirSync(dirname(join(folder, path)), { recursive: true });
+    symlinkSync(join(UNDER_TEST.includes(module) ? projectRoot : root, path), join(folder, path));
+  }
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
   const file = join(tests, 'transcript', 'transcript.test.ts');
   const text = readFileSync(file, 'utf8');

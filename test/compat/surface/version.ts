@@ -1,10 +1,11 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { COMMANDS } from '../../../src/cli/command-tree.js';
-import type { CONFIG_SCHEMAS, examineConfig } from '../../../src/cli/config.js';
-import type { keysOf } from '../../../src/cli/config-keys.js';
-import type { JSON_SHAPES } from '../../../src/cli/json-shapes.js';
 import type { runProgram } from '../../../src/cli/program.js';
+import type { examineConfig } from '../../../src/config/config.js';
+import type { keysOf } from '../../../src/config/keys.js';
+import type { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
+import type { JSON_SHAPES } from '../../cli/json-shapes.js';
 
 interface Said {
   readonly code: number;

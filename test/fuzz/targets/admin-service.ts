@@ -1,13 +1,11 @@
 import { AlarmBoard } from '../../../src/model/alarms.js';
-import { type ConfChange, encodeConfChange } from '../../../src/raft/conf-change.js';
-import type { Progress } from '../../../src/raft/progress.js';
+import { changed, type ConfChange, encodeConfChange, type Tracked, trackedFrom } from '../../../src/raft/conf-change.js';
 import type { RaftCore } from '../../../src/raft/core.js';
-import { changed, type Tracked, trackedFrom } from '../../../src/raft/conf-changer.js';
+import type { Progress } from '../../../src/raft/progress.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
-import { type AdministeredNode, storeAdminService } from '../../../src/store/admin-service.js';
-import { storeStatus } from '../../../src/store/status-service.js';
-import { GroupAdmin, type GroupPort } from '../../../src/store/membership-admin.js';
-import type { Result } from '../../../src/store/state-machine.js';
+import { type AdministeredNode, storeAdminService, storeStatus } from '../../../src/store/api/admin-service.js';
+import { GroupAdmin, type GroupPort } from '../../../src/store/membership.js';
+import type { Result } from '../../../src/store/state/state-machine.js';
 import { type Method, randomCall } from '../calls.js';
 import { packFrames } from '../frames.js';
 import type { StageNode } from '../stage-node.js';
@@ -33,7 +31,7 @@ const LIMITS = { lastIndex: 1, limits: { messages: 1, bytes: 0 } };
 
 export const adminServiceTarget: Target = {
   name: 'admin-service',
-  about: 'requests of operators about members (store/admin-service.ts, store/membership-admin.ts)',
+  about: 'requests of operators about members (store/api/admin-service.ts, store/membership.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>

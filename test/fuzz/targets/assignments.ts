@@ -1,15 +1,15 @@
-import { SeqError } from '../../../src/base/errors.js';
 import { AllocNode } from '../../../src/alloc/node.js';
+import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Slot, toSectionId } from '../../../src/model/ids.js';
-import { assignmentFromWire, outcomesFromWire, registrationFromWire, renewalFromWire } from '../../../src/store/client-values.js';
+import { tableToWire, windowToWire } from '../../../src/rpc/codec/model.js';
 import * as wire from '../../../src/rpc/gen/seqsvr/v1/store.js';
+import { assignmentFromWire, outcomesFromWire, registrationFromWire, renewalFromWire } from '../../../src/store/client/types.js';
 import { FakeStore } from '../../unit/alloc/fake-store.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf, type Words } from '../messages.js';
 import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
-import { tableToWire, windowToWire } from '../../../src/rpc/codec.js';
 
 /** Frame kinds: which answer of a StoreSvr it is, and what becomes of it. */
 const KINDS: readonly { readonly name: string; readonly take: (node: AllocNode, payload: Uint8Array) => unknown }[] = [
@@ -44,7 +44,7 @@ const WORDS: Words = {
 /** What a leader answers, in order, to an AllocSvr that serves meanwhile. The leader's word is the log's: it is checked for sense, and believed. */
 export const assignments: Target = {
   name: 'assignments',
-  about: 'answers of StoreSvrs to an AllocSvr: tables with windows, renewals, raises (store/client-values.ts, alloc/ownership.ts)',
+  about: 'answers of StoreSvrs to an AllocSvr: tables with windows, renewals, raises (store/client/types.ts, alloc/ownership.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const store = new FakeStore();

@@ -1,13 +1,13 @@
+import { parseDurationMs } from '../../../src/base/duration.js';
 import { messageOf } from '../../../src/base/errors.js';
-import { parseUid } from '../../../src/model/ids.js';
-import { splitAddress } from '../../../src/model/address.js';
 import { COMMANDS } from '../../../src/cli/command-tree.js';
-import { parsePpm } from '../../../src/cli/config-fields.js';
-import { parseDurationMs } from '../../../src/cli/duration.js';
-import { parseConnection, parseFormat, parseWhole } from '../../../src/cli/options.js';
+import { parseConnection, parseFormat, parseWhole } from '../../../src/cli/connection.js';
 import { chooseCommand } from '../../../src/cli/program.js';
+import { parsePpm } from '../../../src/config/fields.js';
+import { splitAddress } from '../../../src/model/address.js';
+import { parseUid } from '../../../src/model/ids.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
-import { mustHold, outcomeOf, type Outcome, refusalOf, type Target } from '../target.js';
+import { mustHold, type Outcome, outcomeOf, refusalOf, type Target } from '../target.js';
 
 const FLAGS = [
   '--endpoints',
@@ -66,7 +66,7 @@ const VALUES = [
 /** A command line: its words, each ended by a zero byte. Parsed, and never run. */
 export const cli: Target = {
   name: 'cli',
-  about: 'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/options.ts)',
+  about: 'command lines of seqsvr and seqctl, and what options make of their values (cli/program.ts, cli/connection.ts)',
   shape: { parts: 'one', payload: 'text', words: [...FLAGS, ...VALUES, ...Object.keys(COMMANDS)].map((word) => `${word}\0`) },
   generate: (random) =>
     Buffer.from(

@@ -1,15 +1,16 @@
 import { EventEmitter } from 'node:events';
 import { unreachable } from '../../../src/base/assert.js';
+import { Stopper } from '../../../src/base/cancellation.js';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { Stopper } from '../../../src/base/stop.js';
-import { Attempts, type AttemptScope } from '../../../src/client/attempt.js';
-import { RoutingCache } from '../../../src/client/routing-cache.js';
+import { RoutingCache } from '../../../src/client/routing/table.js';
+import { Attempts } from '../../../src/client/transport/attempt.js';
+import type { AttemptScope } from '../../../src/client/transport/operations.js';
 import { parseUid, SEQ_MAX } from '../../../src/model/ids.js';
 import { isNewer } from '../../../src/model/version.js';
+import { exchangeMethod } from '../../../src/rpc/codec/exchange.js';
 import { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { exchangeMethod } from '../../../src/rpc/ops-codec.js';
 import { errorFromDetail } from '../../../src/rpc/status.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
@@ -49,7 +50,7 @@ const WORDS: Words = {
 /** Answers in the order in which one client gets them. */
 export const clientReplies: Target = {
   name: 'client-replies',
-  about: 'answers and errors of servers to a client (client/attempt.ts, rpc/status.ts)',
+  about: 'answers and errors of servers to a client (client/transport/attempt.ts, rpc/status.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => replyOf(random))),
   async feed(input) {

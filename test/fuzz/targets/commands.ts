@@ -1,12 +1,11 @@
-import { type ConfChange, decodeConfChange } from '../../../src/raft/conf-change.js';
+import { type ConfChange, decodeConfChange, encodeConfChange } from '../../../src/raft/conf-change.js';
 import type { Entry } from '../../../src/raft/types.js';
-import { confChangeOf, type MembershipChange } from '../../../src/store/membership-change.js';
-import { encodeConfChange } from '../../../src/raft/conf-change.js';
-import { encodeCommand } from '../../../src/store/command-codec.js';
-import type { Command } from '../../../src/store/command.js';
+import { encodeCommand } from '../../../src/store/state/command-codec.js';
+import type { Command } from '../../../src/store/state/command.js';
+import { confChangeOf, type MembershipChange } from '../../../src/store/state/membership-change.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { INIT, run, TestReplica } from '../../unit/store/fixture.js';
-import { randomCommand } from '../../unit/store/random-command.js';
+import { randomCommand } from '../../unit/store/state/random-command.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf } from '../messages.js';
 import { refusalOf, type Target } from '../target.js';
@@ -20,7 +19,7 @@ const kindOf = (term: number, type: number): number => ((term - 1) << 1) | type;
 /** Entries of a log, in order: every replica must take or refuse each alike, and a refusal changes nothing. */
 export const commands: Target = {
   name: 'commands',
-  about: 'committed entries, commands and membership changes, applied by two replicas (store/command-codec.ts, store/state-machine.ts)',
+  about: 'committed entries, commands and membership changes, applied by two replicas (store/state/command-codec.ts, store/state/state-machine.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const frames: Frame[] = random.chance(0.97) ? [{ kind: COMMAND, payload: encodeCommand(random.chance(0.95) ? INIT : anyInit(random)) }] : [];

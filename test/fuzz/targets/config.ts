@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type NodeConfig, parseConfig } from '../../../src/cli/config.js';
-import { formatDuration, parseDurationMs } from '../../../src/cli/duration.js';
+import { formatDuration, parseDurationMs } from '../../../src/base/duration.js';
+import { type NodeConfig, parseConfig } from '../../../src/config/config.js';
 import { projectRoot } from '../../project-root.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
@@ -49,7 +49,7 @@ const WORDS = [
 
 export const config: Target = {
   name: 'config',
-  about: 'config files of stores and AllocSvrs (cli/config.ts)',
+  about: 'config files of stores and AllocSvrs (config/config.ts)',
   shape: { parts: 'one', payload: 'text', words: WORDS },
   generate(random) {
     const lines = random

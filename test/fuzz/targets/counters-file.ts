@@ -1,14 +1,13 @@
 import { createHash } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { SectionCounters } from '../../../src/alloc/counters.js';
-import { CountersFile } from '../../../src/alloc/saved-counters.js';
-import { type SealedCounters, sealedFrom } from '../../../src/alloc/sealed-counters.js';
+import { type SealedCounters, sealedFrom, SectionCounters } from '../../../src/alloc/counters/counters.js';
+import { CountersFile } from '../../../src/alloc/handoff/counters-file.js';
 import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.js';
-import { digestToWire } from '../../../src/rpc/codec.js';
+import { digestToWire } from '../../../src/rpc/codec/model.js';
 import { PullResponse } from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
-import { mustHold, type Target } from '../target.js';
 import { scratch } from '../scratch.js';
+import { mustHold, type Target } from '../target.js';
 import { countersOf } from './handoff.js';
 
 const CLUSTER = 'c'.repeat(32);
@@ -19,7 +18,7 @@ const UID_COUNT = 2_500;
 
 export const countersFile: Target = {
   name: 'counters-file',
-  about: 'the counters that a clean stop of everything saved, read at a start (alloc/saved-counters.ts)',
+  about: 'the counters that a clean stop of everything saved, read at a start (alloc/handoff/counters-file.ts)',
   shape: { parts: 'one', payload: 'raw', seal },
   generate(random) {
     const records = Array.from({ length: 1 + random.below(3) }, (_, at) =>

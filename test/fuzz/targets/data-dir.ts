@@ -1,8 +1,6 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { openDataDir } from '../../../src/store/data-dir.js';
-import { findIdentity } from '../../../src/store/data-dir.js';
-import { readQuarantine } from '../../../src/store/quarantine.js';
+import { findIdentity, openDataDir, readQuarantine } from '../../../src/store/storage/data-dir.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { packFrames, unpackFrames } from '../frames.js';
 import { scratch } from '../scratch.js';
@@ -15,7 +13,7 @@ const FILES = ['identity.json', 'quarantine.json'];
 /** The two files of a data directory that say if its data counts, as they are found there. */
 export const dataDir: Target = {
   name: 'data-dir',
-  about: 'identity.json and quarantine.json of a data directory, read at a start (store/data-dir.ts, identity-file.ts, quarantine.ts)',
+  about: 'identity.json and quarantine.json of a data directory, read at a start (store/storage/data-dir.ts, identity-file.ts, quarantine.ts)',
   shape: {
     parts: 'frames',
     payload: 'text',

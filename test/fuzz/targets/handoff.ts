@@ -1,15 +1,15 @@
 import { EventEmitter } from 'node:events';
-import { Handover } from '../../../src/alloc/handover.js';
-import { pullOver } from '../../../src/alloc/handoff-wire.js';
-import { checkPage, slotCountOf } from '../../../src/alloc/counter-page.js';
-import { SectionCounters } from '../../../src/alloc/counters.js';
-import { OwnedSections } from '../../../src/alloc/owned-sections.js';
-import type { SectionAllocator } from '../../../src/alloc/section-allocator.js';
-import type { Assignment } from '../../../src/store/client.js';
+import { SectionCounters } from '../../../src/alloc/counters/counters.js';
+import { OwnedSections } from '../../../src/alloc/counters/owned-sections.js';
+import { checkPage, slotCountOf } from '../../../src/alloc/counters/page.js';
+import type { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
+import { Handover } from '../../../src/alloc/handoff/handoff.js';
+import { pullOver } from '../../../src/alloc/handoff/service.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Seq, type Slot, toEpoch, toSectionId } from '../../../src/model/ids.js';
-import type { ChannelPool } from '../../../src/rpc/channel-pool.js';
+import type { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { PullResponse } from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
+import type { Assignment } from '../../../src/store/client/client.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
@@ -26,7 +26,7 @@ const COMMITTED_BYTES = 40;
 /** First what was committed, then what the owner's stream brings, message by message. */
 export const handoff: Target = {
   name: 'handoff',
-  about: 'counters that the former owner sends, installed by the successor (alloc/handoff-wire.ts, handoff-intake.ts, stage.ts, counter-page.ts)',
+  about: 'counters that the former owner sends, installed by the successor (alloc/handoff/service.ts, handoff-intake.ts, stage.ts, counter-page.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const counters = countersOf(random);

@@ -1,8 +1,6 @@
 import { checkHistory } from '../../../src/verify/check-history.js';
-import { parseHistory } from '../../../src/verify/history-file.js';
-import { operationToLine } from '../../../src/verify/operation.js';
-import { timelineHtml } from '../../../src/verify/timeline-html.js';
-import { showViolations } from '../../../src/verify/violation.js';
+import { operationToLine, parseHistory, showViolations } from '../../../src/verify/history.js';
+import { timelineHtml } from '../../../src/verify/timeline.js';
 import { playedHistory, randomHistory } from '../../unit/verify/histories.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 
@@ -20,7 +18,7 @@ const WORDS = [
 
 export const history: Target = {
   name: 'history',
-  about: 'recorded histories, read, judged and drawn (verify/history-file.ts, check-history.ts, timeline-html.ts)',
+  about: 'recorded histories, read, judged and drawn (verify/history.ts, check-history.ts, timeline-html.ts)',
   shape: { parts: 'one', payload: 'text', words: WORDS },
   generate(random) {
     const operations = random.chance(0.5) ? randomHistory(random) : playedHistory(random);

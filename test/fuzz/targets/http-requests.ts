@@ -1,10 +1,10 @@
 import type { SeqRange } from '../../../src/client/client.js';
-import { HttpRefusal } from '../../../src/gateway/http-error.js';
+import type { Backend } from '../../../src/gateway/endpoints.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { parseBody, readHead, wantedBy } from '../../../src/gateway/request.js';
-import type { Backend } from '../../../src/gateway/route.js';
+import { HttpRefusal } from '../../../src/gateway/response.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
-import type { Cost } from '../../../src/rpc/payer.js';
+import type { Cost } from '../../../src/rpc/auth/authenticator.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
 const PATHS = ['/v1/uids/42:next', '/v1/uids/18446744073709551615:next', '/v1/uids/0', '/v1/uids:nextMany', '/v1/routes', '/openapi.json', '/'];

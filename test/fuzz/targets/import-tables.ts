@@ -1,4 +1,4 @@
-import { pairsOf } from '../../../src/cli/import-tables.js';
+import { pairsOf } from '../../../src/cli/import/tables.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
@@ -11,7 +11,7 @@ const SIGNS = [',', ';', '\t', '|', '"', '\r', '\n', '\r\n', '\0', '\u001b[31m',
 /** A table of uids and numbers, as text. */
 export const importTables: Target = {
   name: 'import-tables',
-  about: 'tables that seqctl import reads (cli/import-text.ts, import-rows.ts, import-columns.ts, import-tables.ts)',
+  about: 'tables that seqctl import reads (cli/import/tables.ts, import-rows.ts, import-columns.ts, import-tables.ts)',
   shape: { parts: 'one', payload: 'text', words: [...HEADERS, ...UIDS, ...SEQS, ...SIGNS] },
   generate(random) {
     const header = random.pick(HEADERS);

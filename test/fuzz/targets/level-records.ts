@@ -7,7 +7,7 @@ import {
   encodeHardState,
   encodeStart,
   logKey,
-} from '../../../src/store/level-records.js';
+} from '../../../src/store/storage/layout.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { noise } from '../mutate.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
@@ -21,7 +21,7 @@ const KINDS: readonly ((bytes: Uint8Array) => Uint8Array)[] = [
 
 export const levelRecords: Target = {
   name: 'level-records',
-  about: 'start of the log, hard state and applied index as LevelDB gives them back (store/level-records.ts), and log keys',
+  about: 'start of the log, hard state and applied index as LevelDB gives them back (store/storage/layout.ts), and log keys',
   shape: { parts: 'one', payload: 'raw', seal },
   generate(random) {
     const number = (): number => random.pick([0, 1, 7, 2 ** 32, 2 ** 48 - 1]);

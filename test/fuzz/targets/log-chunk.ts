@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { CHAIN_START, decodeChunk, encodeChunk } from '../../../src/store/chunk.js';
-import { entriesOf } from './entries.js';
+import { CHAIN_START, decodeChunk, encodeChunk } from '../../../src/store/storage/log-chunk.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
+import { entriesOf } from './entries.js';
 
 const TAIL_BYTES = 20;
 
 /** The index that the key of a chunk says, first; then the chunk. */
 export const logChunk: Target = {
   name: 'log-chunk',
-  about: 'a record of the Raft log on disk, read back at a start (store/chunk.ts)',
+  about: 'a record of the Raft log on disk, read back at a start (store/storage/log-chunk.ts)',
   shape: { parts: 'one', payload: 'raw', seal },
   generate(random) {
     const entries = entriesOf(random);

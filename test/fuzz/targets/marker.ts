@@ -1,6 +1,6 @@
 import { crc32 } from 'node:zlib';
-import type { Disk, DiskFile } from '../../../src/store/disk.js';
-import { Marker } from '../../../src/store/marker.js';
+import type { Disk, DiskFile } from '../../../src/store/storage/database.js';
+import { Marker } from '../../../src/store/storage/marker.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { noise } from '../mutate.js';
 import { mustHold, refusalOf, type Target } from '../target.js';
@@ -11,7 +11,7 @@ const CRC_AT = 42;
 /** The file as it was found: two slots, of which the newer one that can be believed counts. */
 export const marker: Target = {
   name: 'marker',
-  about: 'the marker file beside LevelDB, opened at a start (store/marker.ts)',
+  about: 'the marker file beside LevelDB, opened at a start (store/storage/marker.ts)',
   shape: { parts: 'one', payload: 'raw', seal },
   generate(random) {
     const file = new MemoryFile(new Uint8Array());

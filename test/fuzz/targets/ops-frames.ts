@@ -1,10 +1,10 @@
 import { inspect } from 'node:util';
-import { FRAMES_PENDING_MAX } from '../../../src/alloc/exchange.js';
+import { FRAMES_PENDING_MAX } from '../../../src/alloc/api/exchange-stream.js';
 import { unreachable } from '../../../src/base/assert.js';
 import { locate } from '../../../src/model/geometry.js';
 import { parseUid } from '../../../src/model/ids.js';
-import type { OpsFrame, OpsReply } from '../../../src/rpc/ops-codec.js';
-import { ExchangeStage, FakeStream, frameOf, type FrameOptions, type Op } from '../../unit/alloc/exchange-stage.js';
+import type { OpsFrame, OpsReply } from '../../../src/rpc/codec/exchange.js';
+import { ExchangeStage, FakeStream, frameOf, type FrameOptions, type Op } from '../../unit/alloc/api/exchange-fixture.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf } from '../messages.js';
@@ -24,7 +24,7 @@ type Step = (typeof STEPS)[number];
 
 export const opsFrames: Target = {
   name: 'ops-frames',
-  about: 'frames on Exchange streams of an AllocSvr, whose callers read or not, while windows and sections move (alloc/exchange.ts)',
+  about: 'frames on Exchange streams of an AllocSvr, whose callers read or not, while windows and sections move (alloc/api/exchange-stream.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(12) }, () => randomStep(random))),
   async feed(input) {

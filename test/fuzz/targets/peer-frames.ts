@@ -1,24 +1,22 @@
+import { createHash } from 'node:crypto';
 import { EventEmitter } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
 import { crc32 } from 'node:zlib';
 import type { Message } from '../../../src/raft/message.js';
+import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../src/rpc/codec/peer.js';
 import { Lane } from '../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { deliverRequest, type peerMethods, snapshotRequest } from '../../../src/rpc/peer-frame.js';
-import { Handlers } from '../../../src/rpc/server.js';
-import { offerToWire } from '../../../src/rpc/snapshot-codec.js';
-import { encodeChunk, CHAIN_START } from '../../../src/store/chunk.js';
-import { encodeApplied, encodeHardState } from '../../../src/store/level-records.js';
-import { EMPTY_DIGEST } from '../../../src/store/state-digest.js';
-import { createHash } from 'node:crypto';
-import { PeerTransport } from '../../../src/store/peer-transport.js';
-import { readBothWays } from '../../unit/rpc/raft-frame-twin.js';
-import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, snapshotOf, uuidOf } from '../../unit/store/peer-stage.js';
+import { Handlers } from '../../../src/rpc/server/server.js';
+import { PeerTransport } from '../../../src/store/peer/transport.js';
+import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.js';
+import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.js';
+import { readBothWays } from '../../unit/rpc/codec/raft-frame-twin.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
+import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, snapshotOf, uuidOf } from '../../unit/store/peer/fixture.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
-import { entriesOf } from './entries.js';
+import { noBugs } from '../calls.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { mustHold, type Outcome, type Target } from '../target.js';
-import { noBugs } from '../calls.js';
+import { entriesOf } from './entries.js';
 import { raftWords } from './raft-messages.js';
 
 /** Frame kinds: on which stream the bytes come. Each stream but the first of a method is a newer one of the same node. */
@@ -29,7 +27,7 @@ const SNAPSHOT_BYTES_MAX = 1 << 20;
 export const peerFrames: Target = {
   name: 'peer-frames',
   about:
-    'streams of frames from other StoreSvrs, up to the Raft core (store/peer-service.ts, peer-inbox.ts, snapshot-intake.ts, rpc/raft-codec.ts, raft-frame.ts)',
+    'streams of frames from other StoreSvrs, up to the Raft core (store/peer/inbound.ts, peer-inbox.ts, snapshot-intake.ts, rpc/codec/raft.ts, raft-frame.ts)',
   shape: { parts: 'frames', payload: 'proto', seal },
   generate(random) {
     if (random.chance(0.3)) return packFrames(snapshotFrames(random).map((payload) => ({ kind: SNAPSHOT, payload })));

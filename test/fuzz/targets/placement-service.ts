@@ -1,9 +1,9 @@
 import { SeqError } from '../../../src/base/errors.js';
 import { toSectionId } from '../../../src/model/ids.js';
+import { placementService } from '../../../src/store/api/placement-service.js';
+import { RouteHistory } from '../../../src/store/api/route-history.js';
+import type { PlacementPort } from '../../../src/store/arbiter-port.js';
 import type { StoreNode } from '../../../src/store/node.js';
-import type { PlacementPort } from '../../../src/store/placement-port.js';
-import { RouteHistory } from '../../../src/store/route-history.js';
-import { placementService } from '../../../src/store/placement-service.js';
 import { type Method, randomCall } from '../calls.js';
 import { packFrames } from '../frames.js';
 import type { StageNode } from '../stage-node.js';
@@ -32,7 +32,7 @@ const ELECTION_MAX_MS = 1_000;
 
 export const placementServiceTarget: Target = {
   name: 'placement-service',
-  about: 'requests of operators about sections, AllocSvrs and sets (store/placement-service.ts)',
+  about: 'requests of operators about sections, AllocSvrs and sets (store/api/placement-service.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>

@@ -1,4 +1,4 @@
-import type { FramedMessage } from '../../../src/rpc/raft-codec.js';
+import type { FramedMessage } from '../../../src/rpc/codec/raft.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 
 /** A message of node 1 to node 2, of any type that needs no log to make sense. */

@@ -2,8 +2,8 @@ import { InvariantError } from '../../../src/base/assert.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { LogLostError } from '../../../src/raft/log.js';
 import type { Message } from '../../../src/raft/message.js';
+import { raftFromWire, raftToWire } from '../../../src/rpc/codec/raft.js';
 import { RaftMessage } from '../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { raftFromWire, raftToWire } from '../../../src/rpc/raft-codec.js';
 import { Cluster } from '../../unit/raft/cluster.js';
 import { SafetyChecker } from '../../unit/raft/safety.js';
 import type { TestNode } from '../../unit/raft/test-node.js';
@@ -29,7 +29,7 @@ const FAIL_STOPS: readonly string[] = [
  */
 export const raft: Target = {
   name: 'raft',
-  about: 'messages in any order, and changed ones, to three to five Raft cores with their disks (raft/core.ts, rpc/raft-codec.ts)',
+  about: 'messages in any order, and changed ones, to three to five Raft cores with their disks (raft/core.ts, rpc/codec/raft.ts)',
   shape: { parts: 'one', payload: 'raw' },
   generate: (random) => noise(random, 40 + random.below(600)),
   feed: (input) => new Run(new Tape(input)).play(),

@@ -1,16 +1,16 @@
 import { SeqError } from '../../../src/base/errors.js';
+import { RoutingCache } from '../../../src/client/routing/table.js';
 import { sectionCountOf } from '../../../src/model/geometry.js';
 import { type AllocId, parseUid, toEpoch } from '../../../src/model/ids.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
 import { diffTables } from '../../../src/model/routing-delta.js';
+import type { RoutingTable } from '../../../src/model/routing.js';
 import { isNewer } from '../../../src/model/version.js';
-import { RoutingCache } from '../../../src/client/routing-cache.js';
-import { deltaFromWire, deltaToWire, tableFromWire, tableToWire } from '../../../src/rpc/codec.js';
+import { deltaFromWire, deltaToWire, tableFromWire, tableToWire } from '../../../src/rpc/codec/model.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
+import { Broken, mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
 import { bigints } from '../watch-replica.js';
-import { Broken, mustHold, outcomeOf, type Outcome, type Target } from '../target.js';
 
 const [TABLE, DELTA] = [0, 1];
 const GEOMETRY = { firstUid: 100n, lastUid: 1_099n, uidsPerSection: 50 };
@@ -18,7 +18,7 @@ const GEOMETRY = { firstUid: 100n, lastUid: 1_099n, uidsPerSection: 50 };
 /** Whole tables and changes, in the order in which replies bring them. */
 export const routing: Target = {
   name: 'routing',
-  about: 'routing tables and deltas that replies carry, kept by the client (rpc/codec.ts, model/routing-delta.ts, client/routing-cache.ts)',
+  about: 'routing tables and deltas that replies carry, kept by the client (rpc/codec/model.ts, model/routing-delta.ts, client/routing/table.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     let table = tableOf(random, 1);

@@ -1,5 +1,5 @@
+import { AllocService } from '../../../src/alloc/api/service.js';
 import { AllocNode } from '../../../src/alloc/node.js';
-import { AllocService } from '../../../src/alloc/service.js';
 import { AlarmBoard } from '../../../src/model/alarms.js';
 import { locate } from '../../../src/model/geometry.js';
 import { parseAllocId, parseUid } from '../../../src/model/ids.js';
@@ -11,7 +11,7 @@ import type {
   NextRequest,
   NextResponse,
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers } from '../../../src/rpc/server.js';
+import { Handlers } from '../../../src/rpc/server/server.js';
 import { FakeStore } from '../../unit/alloc/fake-store.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
@@ -51,7 +51,7 @@ const CALL_MS = 100;
 
 export const seqService: Target = {
   name: 'seq-service',
-  about: 'requests of clients and successors to an AllocSvr: SeqService, RouteService, AdminService, HandoffService (alloc/service.ts)',
+  about: 'requests of clients and successors to an AllocSvr: SeqService, RouteService, AdminService, HandoffService (alloc/api/service.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, WORDS))),
   async feed(input) {

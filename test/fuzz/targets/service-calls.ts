@@ -1,9 +1,10 @@
-import { Handlers, type Service } from '../../../src/rpc/server.js';
+import { Handlers } from '../../../src/rpc/server/server.js';
+import type { Service } from '../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
 import { Call, type Method, noBugs } from '../calls.js';
 import { unpackFrames } from '../frames.js';
-import { StageNode } from '../stage-node.js';
 import { settled } from '../settled.js';
+import { StageNode } from '../stage-node.js';
 import type { Fed } from '../target.js';
 
 /** How long each call has, in ms of the stage's clock. */

@@ -1,6 +1,6 @@
 import { parseUid } from '../../../src/model/ids.js';
 import { checkSetChange, NO_SETS, type SetMap, setOf } from '../../../src/model/sets.js';
-import { setMapFromWire, setMapToWire } from '../../../src/rpc/codec.js';
+import { setMapFromWire, setMapToWire } from '../../../src/rpc/codec/model.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { packFrames, unpackFrames } from '../frames.js';
@@ -10,7 +10,7 @@ import { bigints } from '../watch-replica.js';
 /** Maps in the order in which nodes tell them: each is checked against the one before that was taken. */
 export const setMap: Target = {
   name: 'set-map',
-  about: 'set maps that nodes tell clients and home sets decide on (rpc/codec.ts, model/sets.ts)',
+  about: 'set maps that nodes tell clients and home sets decide on (rpc/codec/model.ts, model/sets.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
     const count = 1 + random.below(4);

@@ -1,15 +1,15 @@
-import { UnknownLevelError } from '../../../src/model/cluster-level.js';
 import { messageOf } from '../../../src/base/errors.js';
+import { UnknownLevelError } from '../../../src/model/cluster-level.js';
+import { tableFromWire, tableToWire } from '../../../src/rpc/codec/model.js';
 import { StateSnapshot } from '../../../src/rpc/gen/seqsvr/v1/log.js';
-import { DamageError } from '../../../src/store/damage.js';
-import { stateFrom } from '../../../src/store/records.js';
-import { Replica } from '../../../src/store/replica.js';
-import { recoverState } from '../../../src/store/recover-state.js';
-import { tableFromWire, tableToWire } from '../../../src/rpc/codec.js';
-import { memberFromWire } from '../../../src/store/command-codec.js';
-import { INIT, run, TestReplica } from '../../unit/store/fixture.js';
-import { randomCommand } from '../../unit/store/random-command.js';
+import { recoverState } from '../../../src/store/snapshot/restart-state.js';
+import { memberFromWire } from '../../../src/store/state/command-codec.js';
+import { stateFrom } from '../../../src/store/state/records.js';
+import { Replica } from '../../../src/store/state/replica.js';
+import { DamageError } from '../../../src/store/storage/errors.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
+import { INIT, run, TestReplica } from '../../unit/store/fixture.js';
+import { randomCommand } from '../../unit/store/state/random-command.js';
 import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
 import { hasSameRecords, isSameState } from '../watch-replica.js';
 
@@ -18,7 +18,8 @@ const SURVIVOR = memberFromWire({ id: 9, name: 's9', nodeUuid: '9'.repeat(32), p
 /** What a snapshot stream brings, once its checksum is right; and what a disk holds, record by record. */
 export const stateSnapshot: Target = {
   name: 'state-snapshot',
-  about: 'the state in a snapshot, taken in, served and recovered by force (store/replica.ts, store/records.ts, store/recover-state.ts)',
+  about:
+    'the state in a snapshot, taken in, served and recovered by force (store/state/replica.ts, store/state/records.ts, store/snapshot/restart-state.ts)',
   shape: { parts: 'one', payload: 'proto' },
   generate: (random) => stateOf(random).replica.snapshot(),
   feed(input) {

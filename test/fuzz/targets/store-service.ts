@@ -1,6 +1,5 @@
+import { assignmentOf, storeRouteService, storeService, Watchers } from '../../../src/store/api/store-service.js';
 import type { StoreNode } from '../../../src/store/node.js';
-import { assignmentOf, storeRouteService, storeService } from '../../../src/store/service.js';
-import { Watchers } from '../../../src/store/watchers.js';
 import { type Method, randomCall } from '../calls.js';
 import { packFrames } from '../frames.js';
 import type { Target } from '../target.js';
@@ -12,7 +11,7 @@ const METHODS: readonly Method[] = [...STORE.map((method) => ({ service: 'StoreS
 
 export const storeServiceTarget: Target = {
   name: 'store-service',
-  about: 'requests of AllocSvrs to a leading StoreSvr: StoreService, RouteService (store/service.ts)',
+  about: 'requests of AllocSvrs to a leading StoreSvr: StoreService, RouteService (store/api/store-service.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, STORE_WORDS))),
   feed: (input) =>

@@ -1,10 +1,9 @@
 import { expect } from 'chai';
-import { SectionCounters } from '../../../src/alloc/counters.js';
+import { sealedFrom, SectionCounters } from '../../../src/alloc/counters/counters.js';
 import type { AllocEvent } from '../../../src/alloc/events.js';
-import { sealedFrom } from '../../../src/alloc/sealed-counters.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
-import { HandoffStage, type TestAlloc } from './handoff-stage.js';
+import { HandoffStage, type TestAlloc } from './handoff/fixture.js';
 
 describe('a clean stop', () => {
   let stage: HandoffStage;

@@ -1,10 +1,10 @@
+import type { StorePort } from '../../../src/alloc/registration.js';
 import { SeqError } from '../../../src/base/errors.js';
-import type { StorePort } from '../../../src/alloc/store-port.js';
 import { type Geometry, sectionCountOf } from '../../../src/model/geometry.js';
 import type { AllocId, Epoch, SectionId, Seq } from '../../../src/model/ids.js';
 import type { RoutingTable, StoreEndpoint } from '../../../src/model/routing.js';
-import type { WindowRun } from '../../../src/model/window.js';
 import { NO_SETS } from '../../../src/model/sets.js';
+import type { WindowRun } from '../../../src/model/window.js';
 import type {
   Assignment,
   Caller,
@@ -16,7 +16,7 @@ import type {
   Renewal,
   SectionLoad,
   WatchHandlers,
-} from '../../../src/store/client.js';
+} from '../../../src/store/client/client.js';
 
 export type Kind = 'register' | 'renew' | 'raise' | 'release' | 'drain' | 'load' | 'confirm';
 
@@ -203,4 +203,4 @@ export class FakeStore implements StorePort {
 }
 
 export const UNKNOWN = new SeqError('TIMEOUT', 'no answer');
-export const SUPERSEDED = new SeqError('NOT_OWNER', 'superseded: incarnation x of a is not its newest');
+export const SUPERSEDED = new SeqError('NOT_OWNER', 'incarnation x of a is not its newest', { superseded: true });

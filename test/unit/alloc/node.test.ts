@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../src/alloc/events.js';
-import { AllocNode, type Current, type Patience, type Taken } from '../../../src/alloc/node.js';
+import { AllocNode } from '../../../src/alloc/node.js';
+import type { Current, Patience, Taken } from '../../../src/alloc/types.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.js';
 import { NO_SETS } from '../../../src/model/sets.js';

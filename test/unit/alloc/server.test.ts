@@ -4,11 +4,11 @@ import { AllocServer, type AllocServerOptions } from '../../../src/alloc/server.
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom } from '../../../src/base/random.js';
-import { type Channel, GrpcChannel } from '../../../src/rpc/channel.js';
+import { type Channel, GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { GrpcServer } from '../../../src/rpc/server.js';
+import type { GrpcServer } from '../../../src/rpc/server/server.js';
 import { FakeStore } from './fake-store.js';
 import { serveStore } from './store-over-wire.js';
 

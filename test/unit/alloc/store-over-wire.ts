@@ -1,7 +1,7 @@
 import type { Clock } from '../../../src/base/clock.js';
 import type { SeqError } from '../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq } from '../../../src/model/ids.js';
-import { incomingToWire, leaseTermsToWire, tableToWire, versionFromWire, windowToWire } from '../../../src/rpc/codec.js';
+import { incomingToWire, leaseTermsToWire, tableToWire, versionFromWire, windowToWire } from '../../../src/rpc/codec/model.js';
 import {
   type ConfirmRequest,
   type ConfirmResponse,
@@ -21,9 +21,9 @@ import {
   type WatchRequest,
   type WatchResponse,
 } from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { GrpcServer, Handlers } from '../../../src/rpc/server.js';
+import { GrpcServer, Handlers } from '../../../src/rpc/server/server.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
-import type { Assignment, Caller } from '../../../src/store/client.js';
+import type { Assignment, Caller } from '../../../src/store/client/client.js';
 import type { FakeStore } from './fake-store.js';
 
 /** Serves a FakeStore over real gRPC, as a StoreSvr that leads. `refuse` speaks first: what it returns is the answer. */

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
-import { optional, SeqError } from '../../../src/base/errors.js';
 import { Arbiter } from '../../../src/arbiter/arbiter.js';
+import type { Candidate, ClusterView } from '../../../src/arbiter/cluster-view.js';
 import type { ArbiterPort, Decision, Takeover } from '../../../src/arbiter/port.js';
-import type { Candidate, ClusterView } from '../../../src/arbiter/view.js';
+import { optional, SeqError } from '../../../src/base/errors.js';
 import { type Incarnation, toSectionId } from '../../../src/model/ids.js';
 import { waitMsOf } from '../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { nextStep, outlookOf } from '../../../src/arbiter/decide.js';
+import { nextStep, outlookOf } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
 import { SeededRandom } from '../seeded-random.js';
 import { candidate, type Given, holdings, movedBy, situationOf, told } from './fixture.js';

@@ -1,5 +1,5 @@
-import type { Situation } from '../../../src/arbiter/situation.js';
-import type { ClusterView, Candidate, Holding, LoadMap, Move } from '../../../src/arbiter/view.js';
+import type { Candidate, ClusterView, Holding, LoadMap, Move } from '../../../src/arbiter/cluster-view.js';
+import type { Situation } from '../../../src/arbiter/planner-input.js';
 import { type AllocId, type Incarnation, parseAllocId, parseIncarnation, toSectionId } from '../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';

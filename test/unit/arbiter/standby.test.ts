@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { planAssignment, planDrain, planLevelling, planRebalance } from '../../../src/arbiter/plan.js';
+import { planAssignment, planDrain, planLevelling, planRebalance } from '../../../src/arbiter/planner.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
 import { SeededRandom } from '../seeded-random.js';
 import { candidate, countsAfter, type Given, holdings, incarnation, situationOf, told } from './fixture.js';

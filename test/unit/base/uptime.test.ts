@@ -1,7 +1,6 @@
 import { uptime } from 'node:os';
 import { expect } from 'chai';
-import type { Instant } from '../../../src/base/clock.js';
-import { parseUptimeMs, SteadyUptime, uptimeMs, WholeSecondUptime } from '../../../src/base/uptime.js';
+import { type Instant, parseUptimeMs, SteadyUptime, uptimeMs, WholeSecondUptime } from '../../../src/base/clock.js';
 import { clockJumps } from '../../../src/model/clock-jump.js';
 import { longestMs, shortestMs } from '../../../src/model/lease.js';
 

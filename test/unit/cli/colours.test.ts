@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { errorInColour, inColour } from '../../../src/cli/colours.js';
+import { errorInColour, inColour } from '../../../src/cli/output.js';
 import { projectRoot } from '../../project-root.js';
 
 const paint = (colour: string, word: string): string => `<${colour} ${word}>`;

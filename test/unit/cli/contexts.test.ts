@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { createCa, createLeaf } from '../../../src/cli/cert.js';
-import { deleteContext, setContext } from '../../../src/cli/context.js';
+import { createCa, createLeaf } from '../../../src/cli/commands/cert.js';
+import { deleteContext, setContext } from '../../../src/cli/commands/context.js';
+import { parseConnection } from '../../../src/cli/connection.js';
 import { type Context, contextFile, parseContexts, readContexts, Settings, writeContexts } from '../../../src/cli/contexts.js';
-import { parseConnection } from '../../../src/cli/options.js';
 
 describe('contexts', () => {
   let home: string;

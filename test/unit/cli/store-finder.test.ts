@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { StoreFinder } from '../../../src/cli/store-finder.js';
-import type { Channel } from '../../../src/rpc/channel.js';
-import { ChannelPool } from '../../../src/rpc/channel-pool.js';
+import { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
+import type { Channel } from '../../../src/rpc/client/channel.js';
 import { AdminServiceService as Admin, GetStatusResponse, StoreStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { errorOf } from '../rpc/fixture.js';
 import { VirtualClock } from '../virtual-clock.js';

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { renderTable } from '../../../src/cli/table.js';
+import { renderTable } from '../../../src/cli/output.js';
 
 const COLUMNS = [
   { title: 'NAME', cell: (row: readonly string[]) => row[0] ?? '' },

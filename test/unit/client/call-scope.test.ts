@@ -1,8 +1,8 @@
 import { getEventListeners } from 'node:events';
 import { expect } from 'chai';
+import type { Stopper } from '../../../src/base/cancellation.js';
 import { SeqError } from '../../../src/base/errors.js';
-import type { Stopper } from '../../../src/base/stop.js';
-import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/call-scope.js';
+import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/retry.js';
 import { VirtualClock } from '../virtual-clock.js';
 
 describe('client/call-scope', () => {

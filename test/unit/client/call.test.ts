@@ -1,15 +1,14 @@
 import { expect } from 'chai';
 import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/base/errors.js';
-import { callOwner, type Way } from '../../../src/client/call.js';
-import { ClientFigures } from '../../../src/client/figures.js';
-import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/call-scope.js';
-import { RoutingCache } from '../../../src/client/routing-cache.js';
+import { ClientFigures } from '../../../src/client/metrics.js';
+import { ATTEMPT_MAX_MS, callOwner, CallScope, type Way } from '../../../src/client/retry.js';
+import { RoutingCache } from '../../../src/client/routing/table.js';
 import { parseUid } from '../../../src/model/ids.js';
-import type { CallOptions } from '../../../src/rpc/channel.js';
+import type { CallOptions } from '../../../src/rpc/client/channel.js';
+import { expectIdle } from '../idle.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
 import { tableOf } from './tables.js';
-import { expectIdle } from '../idle.js';
 
 const UID = parseUid(5);
 

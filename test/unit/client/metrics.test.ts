@@ -2,14 +2,14 @@ import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { type MonotonicityViolation, SeqClient, type SeqClientMetrics, type SeqClientOptions } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { tableToWire } from '../../../src/rpc/codec.js';
+import { tableToWire } from '../../../src/rpc/codec/model.js';
 import type { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Wire } from '../../../src/rpc/wire.js';
-import { VirtualClock } from '../virtual-clock.js';
-import { type FakeStream, fakeChannels } from './fake-stream.js';
-import { tableOf } from './tables.js';
+import type { Wire } from '../../../src/rpc/transport.js';
 import { expectIdle } from '../idle.js';
 import { SkippingClock } from '../skipping-clock.js';
+import { VirtualClock } from '../virtual-clock.js';
+import { fakeChannels, type FakeStream } from './fake-stream.js';
+import { tableOf } from './tables.js';
 
 describe('client/client, what it tells of itself', () => {
   it('counts every call once, whichever way it went, and why some were tried again', async () => {

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { RELEASED_COMMIT } from '../../compat/released.js';
 
-/** `| log chunk | 2 | \`81356cf\` | \`store/chunk.ts:FORMAT\` |` */
+/** `| log chunk | 2 | \`81356cf\` | \`store/storage/log-chunk.ts:FORMAT\` |` */
 const ROW = /^\| .+ \| (\d+) \| `([0-9a-f]{7})` \| `([\w-]+\/[\w-]+\.ts):(\w+)` \|$/gm;
 
 describe('the table of formats', () => {

@@ -1,8 +1,7 @@
 import { EventEmitter } from 'node:events';
 import type { Socket } from 'node:net';
 import { expect } from 'chai';
-import { Connections } from '../../../src/gateway/connections.js';
-import type { Exchange } from '../../../src/gateway/exchange.js';
+import { Connections, type Exchange } from '../../../src/gateway/connections.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 
 describe('Connections', () => {

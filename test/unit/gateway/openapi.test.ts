@@ -3,11 +3,10 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { ERRORS, SeqError } from '../../../src/base/errors.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { HttpGateway } from '../../../src/gateway/gateway.js';
-import { HTTP_STATUS } from '../../../src/gateway/http-error.js';
-import { ALL_ROUTES, OPENAPI } from '../../../src/gateway/openapi.js';
-import { ROUTES } from '../../../src/gateway/routes.js';
-import { ref, SCHEMAS } from '../../../src/gateway/schemas.js';
+import { ROUTES } from '../../../src/gateway/endpoints.js';
+import { ALL_ROUTES, OPENAPI, ref, SCHEMAS } from '../../../src/gateway/openapi.js';
+import { HTTP_STATUS } from '../../../src/gateway/response.js';
+import { HttpGateway } from '../../../src/gateway/server.js';
 import { ask, type Reply } from './http.js';
 import { faultsOf, resolve } from './json-schema.js';
 

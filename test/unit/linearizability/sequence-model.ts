@@ -1,5 +1,5 @@
+import type { Operation } from '../../../src/verify/history.js';
 import type { Call, Model } from '../../linearizability/model.js';
-import type { Operation } from '../../../src/verify/operation.js';
 
 /**
  * The sequence service of check-history.ts as a model: an unknown `next` ends anywhere, so a state is the set of all that the counter may

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
+import { DEFAULT_ELECTION_MIN_MS } from '../../../src/config/schema.js';
 import {
   checkElection,
   checkLeaseTerms,
@@ -15,7 +16,6 @@ import {
   shortestMs,
   waitMsOf,
 } from '../../../src/model/lease.js';
-import { DEFAULT_ELECTION_MIN_MS } from '../../../src/cli/config.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
 

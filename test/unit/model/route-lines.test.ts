@@ -1,7 +1,6 @@
 import { expect } from 'chai';
-import { routeLinesOf } from '../../../src/model/route-lines.js';
 import { parseAllocId, toEpoch } from '../../../src/model/ids.js';
-import type { RoutingTable } from '../../../src/model/routing.js';
+import { routeLinesOf, type RoutingTable } from '../../../src/model/routing.js';
 
 describe('the lines of a routing table', () => {
   const table: RoutingTable = {

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import type { AllocId, Epoch } from '../../../src/model/ids.js';
-import type { RoutingTable, SectionRun } from '../../../src/model/routing.js';
 import { diffTables, patchTable, TableHistory } from '../../../src/model/routing-delta.js';
-import { deltaFromWire, deltaToWire } from '../../../src/rpc/codec.js';
+import type { RoutingTable, SectionRun } from '../../../src/model/routing.js';
+import { deltaFromWire, deltaToWire } from '../../../src/rpc/codec/model.js';
 import { RoutingDelta } from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import { SeededRandom } from '../seeded-random.js';
 

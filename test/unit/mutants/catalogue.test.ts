@@ -8,7 +8,7 @@ import { projectRoot } from '../../project-root.js';
 /** Rows of docs/allocation-rules.md that no mutant of the built code can show: what they rest on needs real processes. */
 const SHOWN_BY_PROCESSES_ONLY: Readonly<Record<string, string>> = {
   26: 'test/jepsen/membership.test.ts quarantines a store and takes its directory away',
-  27: 'test/unit/cli/process.test.ts kills a supervisor',
+  27: 'test/unit/daemon/process.test.ts kills a supervisor',
 };
 
 describe('the mutants', () => {

@@ -1,7 +1,16 @@
 import { expect } from 'chai';
 import fc from 'fast-check';
-import type { Transition } from '../../../src/raft/conf-change.js';
-import { applySimple, changed, type Changed, enterJoint, isPossible, leaveJoint, trackedFrom, type Tracked } from '../../../src/raft/conf-changer.js';
+import {
+  applySimple,
+  changed,
+  type Changed,
+  enterJoint,
+  isPossible,
+  leaveJoint,
+  type Tracked,
+  trackedFrom,
+  type Transition,
+} from '../../../src/raft/conf-change.js';
 import type { ConfState } from '../../../src/raft/types.js';
 import { changeOf, membersOf, textOfConf } from './test-node.js';
 

@@ -1,4 +1,4 @@
-import { storageSuite } from '../store/storage-suite.js';
+import { storageSuite } from '../store/storage/storage-suite.js';
 import { MemoryStorage } from './memory-storage.js';
 
 const disks = new Map<string, MemoryStorage>();

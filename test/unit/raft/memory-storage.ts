@@ -1,5 +1,5 @@
 import { assert } from '../../../src/base/assert.js';
-import type { InstallBatch, RaftStorage, StorageBatch } from '../../../src/raft/ports.js';
+import type { InstallBatch, RaftStorage, StorageBatch } from '../../../src/raft/driver/ports.js';
 import {
   type ConfState,
   EMPTY_CONF_STATE,

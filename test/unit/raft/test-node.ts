@@ -8,7 +8,6 @@ import {
   type Transition,
 } from '../../../src/raft/conf-change.js';
 import { type AppendWork, type Proposed, RaftCore, type RaftOptions, type Stepped } from '../../../src/raft/core.js';
-import { checkInvariants, type RaftView, viewOf } from '../../../src/raft/invariants.js';
 import type { Body, Message, MessageOf } from '../../../src/raft/message.js';
 import type { ReadState } from '../../../src/raft/read-queue.js';
 import {
@@ -22,6 +21,7 @@ import {
   type Term,
 } from '../../../src/raft/types.js';
 import { SeededRandom } from '../seeded-random.js';
+import { checkInvariants, type RaftView, viewOf } from './invariants.js';
 import { bytesOf, MemoryStorage, type Saved, textOf } from './memory-storage.js';
 
 export interface TestNodeOptions extends Partial<Omit<RaftOptions, 'id'>>, Saved {

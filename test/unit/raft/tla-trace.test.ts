@@ -1,10 +1,10 @@
-import { expect } from 'chai';
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { type TlaLine, tlaLineOf } from '../../../src/raft/tla-trace.js';
-import type { TraceEvent } from '../../../src/raft/trace.js';
+import { expect } from 'chai';
+import type { TraceEvent } from '../../../src/raft/options.js';
 import { Cluster } from './cluster.js';
 import { acknowledge, leading, membersOf, settled, snapshotAt, TestNode, type TestNodeOptions } from './test-node.js';
+import { type TlaLine, tlaLineOf } from './tla-trace.js';
 
 const PLAIN = { preVote: false, checkQuorum: false } as const;
 const SOURCES = 'src/raft';

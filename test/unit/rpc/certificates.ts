@@ -1,6 +1,6 @@
 import { systemRandom as random } from '../../../src/base/random.js';
-import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/certificate.js';
-import type { Principal } from '../../../src/rpc/access.js';
+import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
+import type { Principal } from '../../../src/rpc/auth/access.js';
 
 export const DAY_MS = 86_400_000;
 export const nowMs = Date.now();

@@ -2,7 +2,8 @@ import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type CallContext, GrpcServer, Handlers } from '../../../src/rpc/server.js';
+import { GrpcServer, Handlers } from '../../../src/rpc/server/server.js';
+import type { CallContext } from '../../../src/rpc/server/service.js';
 
 export type Answer = (request: GetRouteRequest, context: CallContext) => GetRouteResponse | Promise<GetRouteResponse>;
 

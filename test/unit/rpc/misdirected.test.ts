@@ -2,10 +2,10 @@ import { Metadata } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { GrpcChannel } from '../../../src/rpc/channel.js';
+import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type Meant, type OwnName, requireMeant, setMeant } from '../../../src/rpc/misdirected.js';
-import { GrpcServer, Handlers } from '../../../src/rpc/server.js';
+import { GrpcServer, Handlers } from '../../../src/rpc/server/server.js';
 
 const OWN = 'a'.repeat(32);
 const FORMER = 'b'.repeat(32);

@@ -6,6 +6,14 @@ import { errorFromDetail, errorFromWire, errorToDetail, errorToWire, type WireEr
 describe('status', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];
 
+  it('carries the end of an incarnation as a field, and reads it from the message of a 0.1.0 store', () => {
+    const received = (message: string, options = {}) =>
+      errorFromDetail(errorToDetail(new SeqError('NOT_OWNER', message, options))).with({}).superseded;
+    expect(received('any text', { superseded: true })).to.equal(true);
+    expect(received('superseded: incarnation x of a is a former one')).to.equal(true);
+    expect(received("section 0 does not belong to 'superseded: x'")).to.equal(undefined);
+  });
+
   it('carries every code over the wire, with everything the caller needs', () => {
     for (const code of codes) {
       for (const definite of [true, false]) {

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import type { Operation, Outcome } from '../../../src/verify/operation.js';
+import type { Operation, Outcome } from '../../../src/verify/history.js';
 import { OnlineCheck } from '../../sim/online-check.js';
 
 /** A `next` of uid 1 from `invokedNs` to `returnedNs`. */

@@ -3,11 +3,11 @@ import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import type { Geometry } from '../../../src/model/geometry.js';
 import { parseAllocId, parseIncarnation, type SectionId, toEpoch, toSectionId, toSeq } from '../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS } from '../../../src/model/lease.js';
-import type { AssignedRun, Caller, Command, RaiseItem, ReleasedRun } from '../../../src/store/command.js';
-import { encodeCommand } from '../../../src/store/command-codec.js';
-import { Replica } from '../../../src/store/replica.js';
-import type { Section, StoreState } from '../../../src/store/state.js';
-import type { Result } from '../../../src/store/state-machine.js';
+import { encodeCommand } from '../../../src/store/state/command-codec.js';
+import type { AssignedRun, Caller, Command, RaiseItem, ReleasedRun } from '../../../src/store/state/command.js';
+import { Replica } from '../../../src/store/state/replica.js';
+import type { Result } from '../../../src/store/state/state-machine.js';
+import type { Section, StoreState } from '../../../src/store/state/state.js';
 
 export const CLUSTER_ID = 'c'.repeat(32);
 export const GENERATION = 1_750_000_000;

@@ -2,14 +2,14 @@ import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
 import { systemRandom } from '../../../src/base/random.js';
+import { arbiterRole } from '../../../src/daemon/arbiter.js';
 import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
-import { arbiterRole } from '../../../src/cli/placement-port.js';
-import { type Channel, GrpcChannel } from '../../../src/rpc/channel.js';
+import { type Channel, GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { StoreServiceService as Store } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { StoreServer, type StoreServerOptions } from '../../../src/store/server.js';
-import { TestFolder } from './disk.js';
 import { CLUSTER_ID, GEOMETRY, INIT, run } from './fixture.js';
+import { TestFolder } from './storage/disk.js';
 
 const A = run('a1');
 const CALL = { timeoutMs: 2_000 };

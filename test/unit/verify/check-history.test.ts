@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { checkHistory, showViolations, type Violation } from '../../../src/verify/check-history.js';
-import type { Operation } from '../../../src/verify/operation.js';
+import type { Operation } from '../../../src/verify/history.js';
 import { SeededRandom } from '../seeded-random.js';
 import { isExplainable } from './exhaustive.js';
 import { advance, current, exact, next, playedHistory, randomHistory, refused, unknown, unknownAdvance } from './histories.js';

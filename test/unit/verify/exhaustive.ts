@@ -1,4 +1,4 @@
-import type { Operation } from '../../../src/verify/operation.js';
+import type { Operation } from '../../../src/verify/history.js';
 
 /**
  * The definition, tried out: is there any order of these operations of one uid that real time allows and that the sequence service of

@@ -1,4 +1,4 @@
-import type { Operation, Outcome } from '../../../src/verify/operation.js';
+import type { Operation, Outcome } from '../../../src/verify/history.js';
 import type { SeededRandom } from '../seeded-random.js';
 
 /** `at`: invoked and returned. */

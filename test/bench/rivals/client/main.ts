@@ -1,14 +1,14 @@
 import { unreachable } from '../../../../src/base/assert.js';
 import { show } from '../../../../src/base/errors.js';
-import { quietGrpc } from '../../../../src/rpc/server.js';
+import { quietGrpc } from '../../../../src/rpc/server/server.js';
 import type { Target } from '../system.js';
 import { drawerOf } from '../uids.js';
 import { closedLoop } from './closed-loop.js';
 import type { Driver } from './driver.js';
 import { openEtcd } from './etcd-driver.js';
 import type { Answer, Order } from './messages.js';
-import { openLoop } from './open-loop.js';
 import { openNobody } from './nobody-driver.js';
+import { openLoop } from './open-loop.js';
 import { openPostgres } from './postgres-driver.js';
 import { openRedis } from './redis-driver.js';
 import { openSeqsvr } from './seqsvr-driver.js';

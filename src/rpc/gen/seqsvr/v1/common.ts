@@ -160,7 +160,14 @@ export interface ErrorDetail {
   /** The human sentence: value and rule. */
   message: string;
   /** `cluster` or `node`: the call was meant for another one than this, which is as good as no answer. Absent: it was not. */
-  misdirected?: string | undefined;
+  misdirected?:
+    | string
+    | undefined;
+  /**
+   * True with NOT_OWNER if the calling AllocSvr's incarnation is over. Nodes of 0.1.0 neither send nor read this field:
+   * for them the message begins with `superseded: `.
+   */
+  superseded?: boolean | undefined;
 }
 
 function createBaseVersion(): Version {
@@ -1006,6 +1013,7 @@ function createBaseErrorDetail(): ErrorDetail {
     routingVersion: undefined,
     message: "",
     misdirected: undefined,
+    superseded: undefined,
   };
 }
 
@@ -1034,6 +1042,9 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
     }
     if (message.misdirected !== undefined) {
       writer.uint32(66).string(message.misdirected);
+    }
+    if (message.superseded !== undefined) {
+      writer.uint32(72).bool(message.superseded);
     }
     return writer;
   },
@@ -1113,6 +1124,14 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
             }
 
             message.misdirected = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.superseded = reader.bool();
             continue;
           }
         }

@@ -1,0 +1,341 @@
+import type { Clock } from '../../base/clock.js';
+import { optional, SeqError, show } from '../../base/errors.js';
+import type { Observer } from '../../base/observer.js';
+import { isWildcard, splitAddress } from '../../model/address.js';
+import type { AlarmBoard } from '../../model/alarms.js';
+import { NEWEST_LEVEL } from '../../model/cluster-level.js';
+import { type Incarnation, parseName } from '../../model/ids.js';
+import { alarmsToWire, disarm, leaseTermsToWire, versionToWire } from '../../rpc/codec/model.js';
+import {
+  type AddMemberRequest,
+  type AddMemberResponse,
+  AdminServiceService,
+  type AllocMember,
+  type DisarmAlarmsRequest,
+  type DisarmAlarmsResponse,
+  type GetStatusRequest,
+  type GetStatusResponse,
+  type HoldLevelRequest,
+  type HoldLevelResponse,
+  type ListMembersRequest,
+  type ListMembersResponse,
+  type PromoteMemberRequest,
+  type PromoteMemberResponse,
+  type RaiseLevelRequest,
+  type RaiseLevelResponse,
+  type RejoinRequest,
+  type RejoinResponse,
+  type RemoveMemberRequest,
+  type RemoveMemberResponse,
+  type SaveSnapshotRequest,
+  type SaveSnapshotResponse,
+  type StoreMember,
+  type StoreStatus,
+  type TransferLeaderRequest,
+  type TransferLeaderResponse,
+  type UpdateMemberRequest,
+  type UpdateMemberResponse,
+} from '../../rpc/gen/seqsvr/v1/admin.js';
+import type { Handlers } from '../../rpc/server/server.js';
+import type { CallContext, Service } from '../../rpc/server/service.js';
+import type { LeaseAuthority } from '../arbiter-port.js';
+import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.js';
+import type { StoreEvent } from '../events.js';
+import type { MembershipAdmin, MemberView } from '../membership.js';
+import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
+import type { StoreState } from '../state/state.js';
+import type { Identity } from '../storage/data-dir.js';
+
+/** The longest a call waits for its change, in ms, however long its caller would: then TIMEOUT, and nobody knows what became of it. */
+const WAIT_MAX_MS = 30_000;
+/** What is left of the caller's time for the answer to travel, in ms. */
+const ANSWER_MARGIN_MS = 50;
+
+/** What the service needs of a StoreNode. */
+export interface AdministeredNode extends StatusNode, CopiedNode {
+  readonly members: MembershipAdmin;
+  readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs' | 'raise' | 'hold'>;
+  /** Resolves once another one leads: `name`, or the furthest active voter. */
+  transferLeader(name: string | undefined): Promise<{ readonly name: string }>;
+}
+
+export interface AdminParts {
+  readonly name: string;
+  readonly clock: Clock;
+  readonly node: AdministeredNode;
+  readonly status: () => GetStatusResponse;
+  readonly alarms: AlarmBoard;
+  readonly observe: Observer<StoreEvent>;
+  readonly handlers: Handlers;
+  /** Hears what went wrong after its caller was answered. */
+  readonly onFatal: (error: unknown) => void;
+}
+
+/** What operators ask of a StoreSvr: parse, do, answer. Every wait is bounded. */
+export function storeAdminService(parts: AdminParts): Service {
+  const { node, handlers } = parts;
+  const source = new SnapshotSource(parts);
+  const bounded = <Result>(what: string, context: CallContext, work: Promise<Result>) => boundedWait(parts, { what, context, work });
+  return {
+    definition: AdminServiceService,
+    implementation: {
+      getStatus: handlers.unary<GetStatusRequest, GetStatusResponse>(() => parts.status()),
+      listMembers: handlers.unary<ListMembersRequest, ListMembersResponse>(async ({ confirm }, context) => {
+        if (confirm) await bounded('the confirmation of the leader', context, node.confirmLeadership());
+        return membersOf(node);
+      }),
+      addMember: handlers.unary<AddMemberRequest, AddMemberResponse>(async (request, context) => {
+        requireCluster(request.clusterId, node.identity.clusterId);
+        await bounded(`the adding of ${request.name}`, context, node.members.add(parseMember(request)));
+        return {};
+      }),
+      promoteMember: handlers.unary<PromoteMemberRequest, PromoteMemberResponse>(async (request, context) => {
+        const name = parseName(request.name, 'name');
+        await bounded(`the promotion of ${name}`, context, node.members.promote(name));
+        return {};
+      }),
+      removeMember: handlers.unary<RemoveMemberRequest, RemoveMemberResponse>(async (request, context) => {
+        const name = parseName(request.name, 'name');
+        await bounded(`the removal of ${name}`, context, node.members.remove(name));
+        return {};
+      }),
+      updateMember: handlers.unary<UpdateMemberRequest, UpdateMemberResponse>(async (request, context) => {
+        const name = parseName(request.name, 'name');
+        await bounded(`the update of ${name}`, context, node.members.update(name, parseAddresses(request)));
+        return {};
+      }),
+      transferLeader: handlers.unary<TransferLeaderRequest, TransferLeaderResponse>((request, context) => {
+        const name = request.name === '' ? undefined : parseName(request.name, 'name');
+        return bounded('the transfer of leadership', context, node.transferLeader(name));
+      }),
+      raiseLevel: handlers.unary<RaiseLevelRequest, RaiseLevelResponse>(async ({ reason }, context) => {
+        await bounded('the raise of the level', context, node.level.raise({ reason: parseReason(reason) }));
+        return { level: node.state.level };
+      }),
+      holdLevel: handlers.unary<HoldLevelRequest, HoldLevelResponse>(async ({ reason, isOver }) => {
+        await node.level.hold({ reason: parseReason(reason), isOver });
+        return {};
+      }),
+      rejoin: handlers.unary<RejoinRequest, RejoinResponse>(() => {
+        throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: there is nothing that it could put aside`);
+      }),
+      disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) => disarm(parts.alarms, request)),
+      saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(({ clusterId }, stream) => {
+        requireCluster(clusterId, node.identity.clusterId);
+        source.send(stream, (error) => handlers.refuse(stream, error));
+      }),
+    },
+  };
+}
+
+/** Throws PERMISSION_DENIED unless the caller means this cluster, or did not say. */
+export function requireCluster(meant: string, clusterId: string): void {
+  if (meant === '' || meant === clusterId) return;
+  throw new SeqError('PERMISSION_DENIED', `this is cluster ${clusterId}, the caller means ${meant}`);
+}
+
+function membersOf(node: AdministeredNode): ListMembersResponse {
+  const { raft } = node;
+  return {
+    members: node.members.list().map(memberToWire),
+    leaderId: raft.leaderId ?? 0,
+    term: BigInt(raft.term),
+    appliedIndex: BigInt(raft.log.appliedIndex),
+  };
+}
+
+function parseReason(reason: string): string {
+  if (reason.length <= HOLD_REASON_MAX) return reason;
+  throw new SeqError('INVALID_ARGUMENT', `a reason has at most ${HOLD_REASON_MAX} characters, got ${reason.length}`);
+}
+
+function parseMember(request: AddMemberRequest) {
+  const { id, nodeUuid, isLearner, replacesId } = request;
+  if (!Number.isSafeInteger(id) || id < 1) throw new SeqError('INVALID_ARGUMENT', `id must be at least 1, got ${id}`);
+  if (!/^[0-9a-f]{32}$/.test(nodeUuid)) throw new SeqError('INVALID_ARGUMENT', `node_uuid must be 32 hex digits, got ${show(nodeUuid)}`);
+  if (replacesId === id) throw new SeqError('INVALID_ARGUMENT', `replaces_id must be another member's, got ${id} itself`);
+  return {
+    id,
+    nodeUuid,
+    isLearner,
+    name: parseName(request.name, 'name'),
+    peerAddress: parseDialable(request.peerAddress, 'peer_address'),
+    address: parseDialable(request.address, 'address'),
+    replacesId: replacesId === 0 ? undefined : replacesId,
+  };
+}
+
+function parseAddresses({ peerAddress, address }: UpdateMemberRequest): { peerAddress?: string; address?: string } {
+  if (peerAddress === '' && address === '') throw new SeqError('INVALID_ARGUMENT', 'an update needs peer_address or address, got neither');
+  return {
+    ...optional('peerAddress', peerAddress === '' ? undefined : parseDialable(peerAddress, 'peer_address')),
+    ...optional('address', address === '' ? undefined : parseDialable(address, 'address')),
+  };
+}
+
+/** What others are to dial: no wildcard, no port 0. Throws INVALID_ARGUMENT. */
+function parseDialable(text: string, what: string): string {
+  if (splitAddress(text).port === 0 || isWildcard(text)) {
+    throw new SeqError('INVALID_ARGUMENT', `${what}: others must be able to dial it, got ${show(text)}`);
+  }
+  return text;
+}
+
+/**
+ * As `work`, but no longer than the caller waits, nor than WAIT_MAX_MS: then TIMEOUT, not definite, for the change may yet
+ * be made. What breaks after that is no secret: a bug still ends the process.
+ */
+function boundedWait<Result>(
+  { clock, onFatal }: { readonly clock: Clock; readonly onFatal: (error: unknown) => void },
+  { what, context, work }: { readonly what: string; readonly context: CallContext; readonly work: Promise<Result> },
+): Promise<Result> {
+  const leftMs = Math.max(1, Math.min(WAIT_MAX_MS, context.deadlineMs - clock.nowMs() - ANSWER_MARGIN_MS));
+  return new Promise((resolve, reject) => {
+    let isOver = false;
+    const cancel = clock.after(leftMs, () => {
+      isOver = true;
+      reject(new SeqError('TIMEOUT', `${what} takes longer than ${Math.round(leftMs)}ms; it may yet be done`, { definite: false }));
+    });
+    work.then(
+      (result) => {
+        cancel();
+        resolve(result);
+      },
+      (error: unknown) => {
+        cancel();
+        reject(error);
+        if (isOver && !(error instanceof SeqError)) onFatal(error);
+      },
+    );
+  });
+}
+
+/** What a status needs of a StoreNode. */
+export interface StatusNode {
+  readonly identity: Identity;
+  readonly state: StoreState;
+  readonly stateHash: string;
+  readonly raft: {
+    readonly role: string;
+    readonly term: number;
+    readonly leaderId: number | undefined;
+    readonly log: { readonly firstIndex: number; readonly lastIndex: number; readonly commitIndex: number; readonly appliedIndex: number };
+  };
+  readonly members: Pick<MembershipAdmin, 'list'>;
+  readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
+  /** The others have told it that it is no member any more. */
+  readonly isRemoved: boolean;
+}
+
+export interface StatusParts {
+  readonly node: StatusNode;
+  readonly authority: Pick<LeaseAuthority, 'heardMsAgo'>;
+  readonly clock: Clock;
+  readonly name: string;
+  /** `host:port` that others dial to reach the store API. */
+  readonly advertise: string;
+  /** `host:port` that other StoreSvrs dial. */
+  readonly peerAdvertise: string;
+  readonly build: Build;
+  readonly alarms: AlarmBoard;
+  /** Undefined: not known, or not yet. */
+  readonly diskUse?: (() => DiskUse | undefined) | undefined;
+}
+
+/** What a StoreSvr takes of its disk, and what is left. */
+export interface DiskUse {
+  readonly dataBytes: number;
+  readonly freeBytes: number;
+}
+
+/** The program's version and process id. */
+export interface Build {
+  readonly version: string;
+  readonly pid: number;
+}
+
+/** This node's own view, for operators; never waits for a quorum. Its uptime counts from here. */
+export function storeStatus(parts: StatusParts): () => GetStatusResponse {
+  const startedMs = parts.clock.nowMs();
+  return () => ({
+    name: parts.name,
+    clusterId: parts.node.identity.clusterId,
+    version: parts.build.version,
+    pid: parts.build.pid,
+    uptimeMs: BigInt(Math.round(parts.clock.nowMs() - startedMs)),
+    role: { $case: 'store', value: statusOf(parts) },
+    alarms: alarmsToWire(parts.alarms.alarms),
+    knownLevel: NEWEST_LEVEL,
+  });
+}
+
+export function memberToWire(member: MemberView): StoreMember {
+  const { id, name, nodeUuid, peerAddress, address, role, isActive, wantsVote } = member;
+  return {
+    id,
+    name,
+    nodeUuid,
+    peerAddress,
+    address,
+    role,
+    isActive,
+    wantsVote,
+    matchIndex: BigInt(member.matchIndex),
+    lag: BigInt(member.lag ?? -1),
+    replacesId: member.replacesId ?? 0,
+  };
+}
+
+function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: StatusParts): StoreStatus {
+  const use = diskUse?.();
+  const { raft, state, identity, stateHash, level } = node;
+  const members = node.members.list();
+  const own = members.find(({ id }) => id === identity.nodeId);
+  const held = heldCounts(node);
+  return {
+    nodeId: identity.nodeId,
+    nodeUuid: identity.nodeUuid,
+    raftRole: raft.role,
+    term: BigInt(raft.term),
+    leaderId: raft.leaderId ?? 0,
+    firstIndex: BigInt(raft.log.firstIndex),
+    lastIndex: BigInt(raft.log.lastIndex),
+    commitIndex: BigInt(raft.log.commitIndex),
+    appliedIndex: BigInt(raft.log.appliedIndex),
+    stateHash,
+    level: state.level,
+    levelHold: level.notes.hold && { reason: level.notes.hold.reason, sinceUnixMs: BigInt(level.notes.hold.sinceMs) },
+    levelRisesInMs: level.risesInMs === undefined ? undefined : BigInt(Math.round(level.risesInMs)),
+    routingVersion: state.cluster === undefined ? undefined : versionToWire(state.version),
+    geometry: state.cluster?.geometry,
+    lease: state.cluster && leaseTermsToWire(state.cluster.lease, state.cluster.waitMs),
+    sectionCount: state.sections.length,
+    unassignedCount: state.sections.length - state.allocs.reduce((sum, { incarnation }) => sum + (held.get(incarnation) ?? 0), 0),
+    allocs: state.allocs.map(({ id, address, zone, incarnation, state: standing }): AllocMember => {
+      const heardMsAgo = authority.heardMsAgo(incarnation);
+      const sectionCount = held.get(incarnation) ?? 0;
+      return {
+        id,
+        address,
+        zone,
+        state: standing === 'draining' && sectionCount === 0 ? 'gone' : standing,
+        sectionCount,
+        heardMsAgo: BigInt(Math.round(heardMsAgo ?? -1)),
+      };
+    }),
+    members: members.map(memberToWire),
+    quarantine: undefined,
+    standing: node.isRemoved ? 'removed' : (own?.role ?? 'joining'),
+    // What was committed is what the others dial.
+    peerAddress: own?.peerAddress ?? peerAdvertise,
+    address: own?.address ?? advertise,
+    dataBytes: BigInt(use?.dataBytes ?? 0),
+    diskFreeBytes: BigInt(use?.freeBytes ?? 0),
+  };
+}
+
+function heldCounts({ state }: StatusNode): ReadonlyMap<Incarnation, number> {
+  const counts = new Map<Incarnation, number>();
+  for (const { owner } of state.sections) if (owner !== undefined) counts.set(owner.incarnation, (counts.get(owner.incarnation) ?? 0) + 1);
+  return counts;
+}

@@ -1,0 +1,47 @@
+import { type Mutant, mutant } from './mutant.js';
+
+/** Seeded bugs in src/base. */
+export const BASE_MUTANTS: readonly Mutant[] = [
+  mutant('timer-over-at-once', {
+    rule: 'a wait of months is one: a timer of Node is over at once past 24.8 days',
+    file: 'base/clock.ts',
+    from: 'if (delayMs > TIMER_MAX_MS)',
+    to: 'if (false)',
+    test: ['base/clock.test.ts', 'waits for months'],
+  }),
+  mutant('http-address-of-a-proxy', {
+    rule: 'the host of a whole address counts before the header (DNS rebinding)',
+    file: 'base/request-target.ts',
+    from: 'return { host, path',
+    to: 'return { host: headers.host, path',
+    test: ['gateway/server.test.ts', 'takes a whole address'],
+  }),
+  mutant('http-turn-without-end', {
+    rule: 'a turn of the event loop begins so many requests, and no more',
+    file: 'base/scheduler.ts',
+    from: 'this.#waitingCount > 0 && this.#charge()',
+    to: 'this.#waitingCount > 0',
+    test: ['base/scheduler.test.ts', 'in the order in which they came'],
+  }),
+  mutant('timers-belong-to-a-trace', {
+    rule: 'a loop whose timer is set anew while a traced call runs does not belong to that call',
+    file: 'base/tracing.ts',
+    from: 'return isTraced ? () => inContext(() => ROOT_CONTEXT, fire) : fire;',
+    to: 'return fire;',
+    test: ['base/tracing.test.ts', 'does later turns in the name of nobody'],
+  }),
+  mutant('tracing-harms', {
+    rule: 'what an OpenTelemetry SDK throws costs a span, and never the work',
+    file: 'base/tracing.ts',
+    from: 'tell?.(error);',
+    to: 'throw error;',
+    test: ['base/tracing.test.ts', 'does all work once, and tells the first failure alone'],
+  }),
+  mutant('unsampled-is-traced', {
+    rule: 'a caller whose trace is not sampled costs a server no span',
+    file: 'base/tracing.ts',
+    from: 'return isSampled(caller) ?',
+    to: 'return true ?',
+    test: ['base/tracing.test.ts', 'does not take a trace that is not sampled'],
+  }),
+];

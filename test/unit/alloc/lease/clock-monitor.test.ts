@@ -1,0 +1,77 @@
+import { expect } from 'chai';
+import type { AllocEvent } from '../../../../src/alloc/events.js';
+import { ClockWatch, TIME_GUARD_EVERY_MS, TIME_GUARD_IDLE_EVERY_MS } from '../../../../src/alloc/lease/clock-monitor.js';
+import { VirtualClock } from '../../virtual-clock.js';
+
+const MARGIN_MS = 100;
+
+describe('ClockWatch', () => {
+  let clock: VirtualClock;
+  let events: AllocEvent[];
+  let upsetCount: number;
+  let turnCount: number;
+  let watch: ClockWatch;
+
+  beforeEach(() => {
+    clock = new VirtualClock();
+    events = [];
+    upsetCount = 0;
+    turnCount = 0;
+    watch = new ClockWatch({
+      clock,
+      marginMs: MARGIN_MS,
+      observe: (event) => events.push(event),
+      onUpset: () => (upsetCount += 1),
+      onTick: () => (turnCount += 1),
+    });
+  });
+
+  it('wakes the process seldom while nobody calls, and often again from the first call on', () => {
+    clock.advance(10_000);
+    expect(turnCount).to.be.within(35, 45);
+    turnCount = 0;
+    for (let call = 0; call < 100; call += 1) {
+      watch.check(clock.now());
+      clock.advance(10);
+    }
+    expect(turnCount).to.equal(1_000 / TIME_GUARD_EVERY_MS);
+    expect(upsetCount).to.equal(0);
+  });
+
+  it('finds a pause that is longer than the margin while somebody calls, from the first call on', () => {
+    clock.advance(10_000);
+    watch.check(clock.now());
+    clock.stall(TIME_GUARD_EVERY_MS + MARGIN_MS + 1);
+    watch.check(clock.now());
+    expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([1, ['eventLoopLagged']]);
+  });
+
+  it('finds one while nobody calls when it is longer than the rest of the timer as well', () => {
+    clock.advance(10_000);
+    clock.stall(TIME_GUARD_IDLE_EVERY_MS + MARGIN_MS + 1);
+    watch.check(clock.now());
+    expect(upsetCount).to.equal(1);
+  });
+
+  it('finds clocks that jumped with the first call, however long nobody called', () => {
+    clock.advance(10_000);
+    clock.jumpWall(-3_600_000);
+    watch.check(clock.now());
+    expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([1, ['clockJumped']]);
+  });
+
+  it('does not take a reading that serves nobody for a call', () => {
+    clock.advance(10_000);
+    turnCount = 0;
+    for (let reading = 0; reading < 20; reading += 1) {
+      watch.look(clock.now());
+      clock.advance(500);
+    }
+    expect(turnCount).to.be.within(35, 45);
+  });
+
+  it('that was stopped leaves no timer', () => {
+    watch.stop();
+    expect(clock.timerCount).to.equal(0);
+  });
+});

@@ -1,0 +1,48 @@
+import { expect } from 'chai';
+import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
+import { residentUidCountOf, sectionFiguresOf } from '../../../src/alloc/node.js';
+import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+describe('figures of all sections', () => {
+  const clock = new VirtualClock();
+  const open = (section: number): SectionAllocator =>
+    new SectionAllocator({
+      section: section as SectionId,
+      epoch: 1 as Epoch,
+      base: 0n as Seq,
+      maxSeq: 100n as Seq,
+      uidCount: 10,
+      raiseBy: 100n,
+      clock,
+      raiser: { due: () => undefined, active: () => undefined },
+    });
+
+  it('are added up over many turns, in which others are served', async () => {
+    const sections = Array.from({ length: 2_600 }, (_, section) => open(section));
+    for (const [at, count] of [
+      [1_300, 90],
+      [2_599, 50],
+    ] as const)
+      sections[at]?.take(0 as Slot, count);
+    let [turnCount, isDone] = [0, false];
+    const turn = (): void => {
+      turnCount += 1;
+      if (!isDone) setImmediate(turn);
+    };
+    setImmediate(turn);
+    const figures = await sectionFiguresOf(sections);
+    isDone = true;
+    expect(figures).to.deep.equal({ residentUidCount: 2 * 1_024, headroomRatioMin: 10 / 25 });
+    expect(residentUidCountOf(sections)).to.equal(2 * 1_024);
+    expect(turnCount).to.be.at.least(4);
+  });
+
+  it('say of a section that is sealed only what memory it has, and of none that nothing is close to its end', async () => {
+    const sealed = open(0);
+    sealed.take(0 as Slot, 99);
+    sealed.seal();
+    expect(await sectionFiguresOf([sealed])).to.deep.equal({ residentUidCount: 1_024, headroomRatioMin: 1 });
+    expect(await sectionFiguresOf([])).to.deep.equal({ residentUidCount: 0, headroomRatioMin: 1 });
+  });
+});

@@ -1,0 +1,77 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { systemClock } from '../../../../src/base/clock.js';
+import { storeRecover } from '../../../../src/cli/commands/store.js';
+import type { Voices } from '../../../../src/cli/terminal.js';
+import { RefusedError } from '../../../../src/daemon/exit.js';
+import {
+  AdminServiceService,
+  type DisarmAlarmsRequest,
+  DisarmAlarmsResponse,
+  type GetStatusRequest,
+  GetStatusResponse,
+} from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+
+const CLUSTER = 'c'.repeat(32);
+const NOTHING = Buffer.alloc(0);
+
+describe('store recover', () => {
+  let folder: string;
+  const servers: GrpcServer[] = [];
+  const said: string[] = [];
+  const voices: Voices = {
+    output: { out: (text) => void said.push(text), talk: () => undefined },
+    terminal: { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') },
+  };
+
+  before(() => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-recover-'));
+  });
+  after(async () => {
+    for (const server of servers) await server.close();
+    rmSync(folder, { recursive: true });
+  });
+
+  /** A node that says of itself that it is of that cluster. */
+  async function node(clusterId: string): Promise<string> {
+    const handlers = new Handlers({ clock: systemClock, onBug: () => undefined });
+    const implementation = {
+      getStatus: handlers.unary<GetStatusRequest, GetStatusResponse>(() => ({ ...GetStatusResponse.decode(NOTHING), name: 'b', clusterId })),
+      disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>(() => DisarmAlarmsResponse.decode(NOTHING)),
+    };
+    const server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      services: [{ definition: AdminServiceService, implementation }],
+      clock: systemClock,
+    });
+    servers.push(server);
+    return server.address;
+  }
+
+  async function recover(other: string): Promise<number> {
+    const config = join(folder, 'a.yaml');
+    const members = ['127.0.0.1:1', other, '127.0.0.1:2'].map(
+      (address, at) => `  - {id: ${at + 1}, name: ${'abc'[at]}, peerAddress: '127.0.0.1:${at + 11}', address: '${address}'}`,
+    );
+    const own = `role: store\nname: a\ncluster: '${CLUSTER}'\nnodeId: 1\ndataDir: ${folder}\nlisten: '127.0.0.1:1'\npeerListen: '127.0.0.1:11'`;
+    writeFileSync(config, `${own}\nmembers:\n${members.join('\n')}\n`);
+    const args = { config, isForced: true, bump: undefined, confirm: CLUSTER, isDryRun: false, output: 'json' } as const;
+    return storeRecover(args, voices, () => Promise.resolve({ isDone: true }));
+  }
+
+  it('is refused while another store of the cluster answers: it may have a majority yet', async () => {
+    const alive = await node(CLUSTER);
+    const error = await recover(alive).catch((thrown: unknown) => thrown);
+    expect(error).to.be.instanceOf(RefusedError);
+    expect(String(error)).to.contain(`other stores of the cluster live (b at ${alive})`);
+    expect(said).to.deep.equal([]);
+  });
+
+  it('is done when they are gone, whoever has their addresses now', async () => {
+    expect(await recover(await node('d'.repeat(32)))).to.equal(0);
+    expect(said.join('')).to.contain('"isDone": true');
+  });
+});

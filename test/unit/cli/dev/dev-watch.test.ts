@@ -1,0 +1,71 @@
+import { closeSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { LOOK_EVERY_MS, PidFile, watchData } from '../../../../src/cli/dev/data-dir.js';
+import { boundLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.js';
+import { VirtualClock } from '../../virtual-clock.js';
+
+describe('the data folder of a running dev cluster', () => {
+  let folder: string;
+  let log: string;
+  beforeEach(() => {
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-dev-watch-'));
+    log = join(folder, 'a.log');
+  });
+  afterEach(() => rmSync(folder, { recursive: true, force: true }));
+
+  it('has logs that are bounded while the nodes write to them, and keeps the last lines', async () => {
+    const clock = new VirtualClock();
+    const watch = watchData({ clock, pidFile: { isInPlace: true }, logFiles: [log, join(folder, 'none.log')] });
+    const fd = openLog(log) as number;
+    writeSync(fd, 'x'.repeat(LOG_BYTES_MAX));
+    await clock.elapse(LOOK_EVERY_MS);
+    expect(readFileSync(log).length, 'as long as it may be').to.equal(LOG_BYTES_MAX);
+    writeSync(fd, 'last\n');
+    await clock.elapse(LOOK_EVERY_MS);
+    writeSync(fd, 'next\n');
+    closeSync(fd);
+    watch.stop();
+    expect(readFileSync(log, 'utf8')).to.equal('next\n');
+    expect(readFileSync(`${log}.1`, 'utf8').endsWith('xlast\n')).to.equal(true);
+  });
+
+  it('keeps the log of the run before, and has none where none can be made', () => {
+    for (const line of ['one', 'two']) {
+      const fd = openLog(log) as number;
+      writeSync(fd, line);
+      closeSync(fd);
+    }
+    expect([readFileSync(`${log}.1`, 'utf8'), readFileSync(log, 'utf8')]).to.deep.equal(['one', 'two']);
+    expect(openLog(join(folder, 'deleted', 'a.log'))).to.equal('ignore');
+    boundLog(join(folder, 'deleted', 'a.log'));
+  });
+
+  it('is missed when it is deleted, or another cluster was begun in its place', async () => {
+    const clock = new VirtualClock();
+    const data = join(folder, 'data');
+    for (const isBegunAgain of [false, true]) {
+      mkdirSync(data);
+      const pidFile = PidFile.acquire(join(data, 'pid'));
+      const watch = watchData({ clock, pidFile, logFiles: [] });
+      let reason: string | undefined;
+      void watch.gone.then((why) => (reason = why));
+      await clock.elapse(LOOK_EVERY_MS * 3);
+      expect(reason).to.equal(undefined);
+      rmSync(data, { recursive: true });
+      let others: string | undefined;
+      if (isBegunAgain) {
+        mkdirSync(data);
+        others = JSON.stringify({ pid: 1, startedAt: '', children: [] });
+        writeFileSync(join(data, 'pid'), others);
+      }
+      await clock.elapse(LOOK_EVERY_MS);
+      expect(reason).to.equal('its data folder was deleted');
+      watch.stop();
+      pidFile.setChildren([1, 2]);
+      pidFile.release();
+      if (others !== undefined) expect(readFileSync(join(data, 'pid'), 'utf8'), 'what belongs to the other one stays').to.equal(others);
+    }
+  });
+});

@@ -1,0 +1,35 @@
+import { expect } from 'chai';
+import { SourceCounters } from '../../../../src/cli/import/counters.js';
+import { SeededRandom } from '../../seeded-random.js';
+
+const ADDED = 20_000;
+
+describe('the counters of a source', () => {
+  // Runs, far apart, and as the ids of other systems are: multiples of a power of two.
+  for (const [what, uidOf] of [
+    ['neighbours', (at: number) => BigInt(at)],
+    ['multiples of 2^22', (at: number) => BigInt(at) << 22n],
+    ['up to the last uid', (at: number) => 2n ** 64n - 1n - BigInt(at) * 99_999_999n],
+  ] as const) {
+    it(`are each uid once, with its largest number and the row of that, in the order in which they came: ${what}`, () => {
+      const random = new SeededRandom(7);
+      const counters = new SourceCounters();
+      const expected = new Map<bigint, { readonly uid: bigint; readonly seq: bigint; readonly row: number }>();
+      for (let row = 1; row <= ADDED; row += 1) {
+        const counter = { uid: uidOf(random.below(ADDED)), seq: BigInt(random.below(1_000)), row };
+        counters.add(counter);
+        const known = expected.get(counter.uid);
+        if (known === undefined || counter.seq > known.seq) expected.set(counter.uid, counter);
+      }
+      expect(counters.size).to.equal(expected.size);
+      expect([...counters]).to.deep.equal([...expected.values()]);
+    });
+  }
+
+  it('hold the largest number of all, and one that is 0', () => {
+    const counters = new SourceCounters();
+    counters.add({ uid: 0n, seq: 0n, row: 1 });
+    counters.add({ uid: 1n, seq: 2n ** 63n - 1n, row: 2 });
+    expect([...counters].map(({ seq }) => seq)).to.deep.equal([0n, 2n ** 63n - 1n]);
+  });
+});

@@ -1,0 +1,165 @@
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { runProgram } from '../../../../src/cli/program.js';
+import { SeqClient } from '../../../../src/client/client.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import { projectRoot } from '../../../project-root.js';
+
+const LAST_UID = 4_294_999_999n;
+/** Tables as users brought them, and what must come of each: counters, or the refusal. */
+const GIVEN = join(projectRoot, '..', 'shared', 'cases', 'import');
+const GIVEN_COME: Readonly<Record<string, Readonly<Record<string, bigint>> | string>> = {
+  'blank-rows.csv': { 42: 5_000n },
+  'columns-swapped.csv': { 42: 5_000n, 43: 7_000n },
+  'cr.csv': { 42: 5_000n, 43: 7_000n },
+  'id-uid-seq.csv': { 42: 5_000n, 43: 7_000n },
+  'null-tag-first.tsv': "null-tag-first.tsv:1: a uid must be a whole number in [0, 2^64), got '\\N'",
+  'one-row-per-message.csv': { 800: 1_000n },
+  'quoted-blank-first.csv': { 42: 5_000n, 43: 7_000n },
+  'semicolons.csv': { 42: 5_000n },
+  'seq-too-far.csv': 'seq-too-far.csv:2: uid 604 stands at 0, and an import lifts by at most 70368744177664',
+  'thousands.tsv': { 42: 1_234_567n, 43: 2_345_678n },
+  'uid-outside-of-set.csv': "uid-outside-of-set.csv:3: uid must be in this cluster's range",
+  'workbook.xlsx': 'workbook.xlsx is an Excel workbook: save the sheet as CSV',
+};
+
+describe('seqctl import', () => {
+  let server: MemorySeqServer;
+  let client: SeqClient;
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-import-'));
+
+  beforeEach(async () => {
+    server = await MemorySeqServer.start({ lastUid: LAST_UID });
+    client = await SeqClient.connect({ endpoints: [server.address] });
+  });
+
+  afterEach(async () => {
+    await client.close();
+    await server.close();
+  });
+
+  after(() => rmSync(folder, { recursive: true }));
+
+  for (const [name, comes] of Object.entries(GIVEN_COME)) {
+    it(`${typeof comes === 'string' ? 'refuses' : 'lifts'} what users brought: ${name}`, async function () {
+      const file = join(GIVEN, name);
+      if (!existsSync(file)) {
+        console.log('      skipped: no such file beside the project');
+        this.skip();
+      }
+      if (typeof comes === 'string') await refused(['--file', file], comes);
+      else await lifted(['--file', file], comes);
+    });
+  }
+
+  it('reads all files and all commands that are named, and the largest number of each uid counts', async () => {
+    const [one, other] = [fileOf('uid,seq\n42,5000\n600,900\n'), fileOf('last_seq;user\n950;600\n7;7\n')];
+    await lifted(['--file', one, '--file', other], { 7: 7n, 42: 5_000n, 600: 950n });
+    await lifted(['--command', `cat ${one}`, '--command', 'echo 600,960; echo 8,80'], { 8: 80n, 42: 5_000n, 600: 960n });
+    await refused(['--file', one, '--file', fileOf('uid,seq\n')], 'there is no counter in');
+    const outside = fileOf('uid,seq\n4,5\n5000000000,1\n');
+    await refused(['--file', one, '--file', outside], `${outside}:3: uid must be in`);
+  });
+
+  it('lifts thousands of uids that come in many rows each, every one to its largest number', async () => {
+    const rows = Array.from({ length: 12_000 }, (_, at) => `${at % 3_000},${at}`);
+    const source = fileOf(rows.join('\n'));
+    const ran = await run('--file', source, '--yes', '-o', 'json');
+    expect([ran.code, JSON.parse(ran.out)], ran.told).to.deep.equal([
+      0,
+      {
+        apiVersion: 'seqsvr/v1',
+        kind: 'Import',
+        source,
+        mode: 'apply',
+        margin: '0',
+        uidCount: 3_000,
+        ignoredCount: 0,
+        highest: '11999',
+        behindCount: 0,
+        behind: [],
+        leastAhead: '0',
+      },
+    ]);
+    expect([(await client.current(0)).seq, (await client.current(2_999)).seq]).to.deep.equal([9_000n, 11_999n]);
+  });
+
+  it('lifts nothing when one row of thousands is refused, and says the same beforehand', async () => {
+    const rows = Array.from({ length: 3_000 }, (_, at) => `${at},${at + 1}`);
+    await refused(['--file', fileOf(`${rows.join('\n')}\n7,x\n`)], ':3001: a number handed out must be');
+    await refused(['--file', fileOf(`${rows.join('\n')}\n${LAST_UID + 1n},7\n`)], ':3001: uid must be in');
+    await refused(['--file', fileOf('1,9223372036854775807'), '--margin', '1'], ':1: uid 1: 9223372036854775807 and a margin of 1 pass');
+  });
+
+  it('compares with what a source has counted meanwhile, and with all that it had before', async () => {
+    const file = fileOf('1,10\n2,20\n');
+    // Its second reading has one uid less, and one that went on.
+    const ran = await run('--command', `cat ${file}; printf '2,25\\n' > ${file}`, '--yes', '-o', 'json');
+    expect([ran.code, JSON.parse(ran.out).behind], ran.told).to.deep.equal([1, [{ uid: '2', source: '25', current: '20' }]]);
+    expect(JSON.parse(ran.out).uidCount).to.equal(2);
+    const emptied = await run('--command', `cat ${file}; : > ${file}`, '--yes');
+    expect([emptied.code, emptied.told], 'a proof over nothing').to.satisfy(
+      ([code, told]: [number, string]) => code === 2 && told.includes('nothing was compared'),
+    );
+  });
+
+  it('takes one source at a time, but for tables of text', async () => {
+    const file = fileOf('1,10\n');
+    for (const [args, why] of [
+      [['--from', 'redis', '--redis', 'a:1', '--redis', 'b:1'], '--redis is given more than once'],
+      [['--from', 'redis', '--prefix', 'a:', '--prefix', 'b:'], '--prefix is given more than once'],
+      [['--from', 'redis', '--file', file], '--file is not for redis'],
+      [['--from', 'csv', '--file', file, '--command', 'cat'], '--command and --file are two sources'],
+      [['--from', 'csv', '--file', join(folder, 'none')], 'there is no file'],
+      [['--from', 'csv', '--file', folder], 'cannot be read'],
+    ] as const) {
+      const ran = await runWith([...args, '--yes']);
+      expect([ran.code, ran.told.includes(why)], ran.told).to.deep.equal([2, true]);
+    }
+    const again = await runWith(['--from', 'csv', '--from', 'csv', '--file', file, '--margin', '1', '--margin', '5', '--yes']);
+    expect([again.code, (await client.current(1)).seq], again.told).to.deep.equal([0, 15n]);
+  });
+
+  async function lifted(args: readonly string[], comes: Readonly<Record<string, bigint>>): Promise<void> {
+    const ran = await run(...args, '--yes', '-o', 'json');
+    expect([ran.code, ran.code === 0 && JSON.parse(ran.out).uidCount], ran.told).to.deep.equal([0, Object.keys(comes).length]);
+    for (const [uid, seq] of Object.entries(comes)) expect((await client.current(BigInt(uid))).seq, `uid ${uid}`).to.equal(seq);
+  }
+
+  /** Beforehand and in earnest, with the same words, and nothing is lifted. */
+  async function refused(args: readonly string[], why: string): Promise<void> {
+    const before = await numbers();
+    const [dry, real] = [await run(...args, '--dry-run'), await run(...args, '--yes')];
+    expect([dry.code === 0, dry.told], dry.told).to.deep.equal([false, real.told]);
+    expect(dry.told).to.contain(why);
+    // No control character reaches a terminal.
+    expect(dry.told).to.match(/^[^\p{Cc}]*\n(?:[^\p{Cc}]*\n)*$/u);
+    expect(await numbers()).to.deep.equal(before);
+  }
+
+  /** Of some uids that the tables above have. */
+  function numbers(): Promise<bigint[]> {
+    return Promise.all([0, 1, 4, 42, 601, 602, 604].map(async (uid) => (await client.current(uid)).seq));
+  }
+
+  function run(...args: readonly string[]) {
+    return runWith(['--from', 'csv', ...args]);
+  }
+
+  async function runWith(args: readonly string[]): Promise<{ readonly code: number; readonly out: string; readonly told: string }> {
+    const [out, told]: [string[], string[]] = [[], []];
+    const output = { out: (text: string) => void out.push(text), talk: (line: string) => void told.push(`${line}\n`) };
+    const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
+    const code = await runProgram(['import', ...args, '--endpoints', server.address], { name: 'seqctl', output, terminal });
+    return { code, out: out.join(''), told: told.join('') };
+  }
+
+  let fileCount = 0;
+  function fileOf(text: string): string {
+    const file = join(folder, `table-${(fileCount += 1)}.csv`);
+    writeFileSync(file, text);
+    return file;
+  }
+});

@@ -1,0 +1,165 @@
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import { redisPairs } from '../../../../src/cli/import/redis.js';
+
+type Reply = string | null | Error | readonly Reply[];
+/** What a server answers, by command. */
+type Script = Readonly<Record<string, Reply | (() => Reply)>>;
+
+const STANDALONE = { HELLO: ['server', 'redis', 'mode', 'standalone', 'role', 'master'] };
+const SCAN = 'scan 0 MATCH seq:* COUNT 2000';
+const GONE: Script = { HELLO: ['mode', 'standalone', 'role', 'replica'], 'info replication': 'role:slave\r\nmaster_link_status:down\r\n' };
+
+/** What a real one does is tried in test/jepsen/import.test.ts; here are the states that it is seldom in. */
+describe('an import from Redis', () => {
+  let server: Server;
+  let script: Script;
+  let heard: string[];
+  const sockets: Socket[] = [];
+
+  beforeEach(async () => {
+    heard = [];
+    server = createServer((socket) => {
+      sockets.push(socket);
+      socket.on('error', () => undefined);
+      socket.on('data', (bytes) => {
+        for (const command of commandsIn(bytes.toString())) {
+          heard.push(command);
+          // It speaks RESP2 alone, as Redis 5 does.
+          const told = script[command];
+          const known = typeof told === 'function' ? told() : told;
+          const reply = known === undefined ? new Error(`ERR unknown command '${command}'`) : known;
+          if (reply === 'hang up') socket.destroy();
+          else socket.write(encoded(reply));
+        }
+      });
+    });
+    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+  });
+
+  afterEach(() => {
+    for (const socket of sockets.splice(0)) socket.destroy();
+    server.close();
+  });
+
+  it('goes through all keys under the prefix, taken as it is, and passes over what is no counter of a uid', async () => {
+    script = {
+      ...STANDALONE,
+      'auth alice geheim': 'OK',
+      'select 3': 'OK',
+      'scan 0 MATCH s\\[1\\]:* COUNT 2000': ['9', ['s[1]:7', 's[1]:note', 's[1]:8', 's[1]:list', 's[1]:7:lock', 's[1]:version']],
+      'get s[1]:7': '55',
+      'get s[1]:note': 'hello',
+      'get s[1]:8': null,
+      'get s[1]:list': new Error('WRONGTYPE no string'),
+      'scan 9 MATCH s\\[1\\]:* COUNT 2000': ['0', ['s[1]:{42}']],
+      'get s[1]:{42}': '70',
+    };
+    const source = { prefix: 's[1]:', database: 3, username: 'alice', password: 'geheim', except: ['version'] };
+    expect(await imported(source)).to.equal('7:55 42:70, not s[1]:7:lock s[1]:version s[1]:note s[1]:8 s[1]:list');
+  });
+
+  it('asks a Redis that knows no HELLO for its INFO', async () => {
+    script = { info: 'redis_version:5.0.7\r\nredis_mode:standalone\r\nrole:master\r\n', [SCAN]: ['0', ['seq:1']], 'get seq:1': '5' };
+    expect(await imported()).to.equal('1:5');
+    script = { info: 'redis_mode:sentinel\r\n' };
+    expect(await imported()).to.contain('is a Sentinel: give the address of the master');
+  });
+
+  it('is refused for all that may be a counter and is not read', async () => {
+    for (const [change, why] of [
+      [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': 'x' }, "INVALID_ARGUMENT redis key 'seq:7': a number handed out must be"],
+      [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('WRONGTYPE') }, "INVALID_ARGUMENT redis key 'seq:7' holds no number"],
+      [
+        { ...STANDALONE, [SCAN]: ['0', ['seq:al']], 'get seq:al': '5' },
+        "INVALID_ARGUMENT redis key 'seq:al' holds the number '5', and 'al' is no uid",
+      ],
+      [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('NOPERM no') }, 'INVALID_ARGUMENT redis at 127.0.0.1'],
+      [{ ...STANDALONE, [SCAN]: new Error('NOAUTH no') }, "answered 'NOAUTH no'"],
+      [{ ...STANDALONE, [SCAN]: new Error('LOADING wait') }, 'UNAVAILABLE redis at 127.0.0.1'],
+      [{ ...STANDALONE, [SCAN]: 'hang up' }, 'UNAVAILABLE redis at 127.0.0.1'],
+      [GONE, 'is a replica that has lost its master: its numbers are old'],
+    ] as const) {
+      script = change;
+      expect(await imported(), why).to.contain(why);
+    }
+  });
+
+  it('selects its database itself: whoever may not is refused, and never served from another', async () => {
+    script = { ...STANDALONE, 'select 3': new Error('NOPERM no'), [SCAN]: ['0', ['seq:7']], 'get seq:7': '5' };
+    expect(await imported({ database: 3 }))
+      .to.contain('INVALID_ARGUMENT redis at 127.0.0.1')
+      .and.to.contain("answered 'NOPERM no'");
+  });
+
+  it('needs every slot of a Redis Cluster to have a master, and none to move', async () => {
+    const { port } = server.address() as AddressInfo;
+    const nodes = (slots: string) => `a1 :${port}@1 myself,master - 0 0 1 connected ${slots}\nb2 h:2@1 slave a1 0 0 1 connected\n`;
+    const cluster = {
+      HELLO: ['mode', 'cluster', 'role', 'master'],
+      // A node that never met another does not know its own address.
+      'cluster SLOTS': [],
+      [SCAN]: ['0', ['seq:7']],
+      'get seq:7': '5',
+    };
+    for (const [slots, comes] of [
+      ['0-16383', '7:5'],
+      ['0-99 101 102-16383', 'UNAVAILABLE only 16383 of the 16384 slots'],
+      ['0-16383 [100->-b2]', 'UNAVAILABLE slots of the Redis Cluster are moving'],
+    ] as const) {
+      script = { ...cluster, 'cluster NODES': nodes(slots) };
+      expect(await imported(), slots).to.contain(comes);
+    }
+    const askedBefore = () => heard.includes(SCAN);
+    heard = [];
+    // The master has other slots once the keys are read.
+    script = { ...cluster, 'cluster NODES': () => nodes(askedBefore() ? '0-8000 8001-16383' : '0-16383') };
+    expect(await imported()).to.contain('UNAVAILABLE slots of the Redis Cluster are moving');
+    script = { ...cluster, 'cluster NODES': nodes('0-16383') };
+    expect(await imported({ database: 1 })).to.contain('a Redis Cluster has database 0 alone');
+    heard = [];
+    expect(await imported()).to.equal('7:5');
+    expect(heard.filter((command) => command === 'cluster NODES').length, 'before and after').to.equal(2);
+  });
+
+  it('is refused where nobody listens', async () => {
+    expect(await imported({ port: 1 })).to.equal('UNAVAILABLE redis at 127.0.0.1:1: connect ECONNREFUSED 127.0.0.1:1');
+  });
+
+  /** What came: `uid:number`, and the keys that were passed over; or the refusal. */
+  async function imported(change: Partial<Parameters<typeof redisPairs>[0]> = {}): Promise<string> {
+    const { port } = server.address() as AddressInfo;
+    const login = { database: 0, username: undefined, password: undefined, tls: undefined };
+    const ignored: string[] = [];
+    const pairs: string[] = [];
+    const source = { host: '127.0.0.1', port, ...login, prefix: 'seq:', except: [], onIgnored: (key: string) => ignored.push(key), ...change };
+    try {
+      for await (const { uid, seq } of redisPairs(source)) pairs.push(`${uid}:${seq}`);
+    } catch (error) {
+      if (error instanceof SeqError) return `${error.code} ${error.message}`;
+      throw error;
+    }
+    return ignored.length === 0 ? pairs.join(' ') : `${pairs.join(' ')}, not ${ignored.join(' ')}`;
+  }
+});
+
+/** Of whole commands: small ones come in one piece on loopback. */
+function commandsIn(text: string): string[] {
+  return text
+    .split(/(?:^|\r\n)\*\d+\r\n/)
+    .slice(1)
+    .map((command) =>
+      command
+        .split('\r\n')
+        .filter((_, at) => at % 2 === 1)
+        .join(' '),
+    );
+}
+
+function encoded(reply: Reply): string {
+  if (reply === null) return '$-1\r\n';
+  if (reply instanceof Error) return `-${reply.message}\r\n`;
+  if (typeof reply === 'string') return `$${Buffer.byteLength(reply)}\r\n${reply}\r\n`;
+  return `*${reply.length}\r\n${reply.map(encoded).join('')}`;
+}

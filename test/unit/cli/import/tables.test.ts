@@ -1,0 +1,193 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { Pair } from '../../../../src/cli/import/counters.js';
+import { pairsOf, printedBy } from '../../../../src/cli/import/tables.js';
+
+/** What a table holds: `uid:number`, one after the other. */
+type Read = string;
+/** What a refusal says. */
+type Refused = { readonly refused: string };
+
+const TWO = '42:5000 43:7000';
+const TINYID = 'id\tbiz_type\tbegin_id\tmax_id\tstep\tdelta\tremainder\tcreate_time\tupdate_time\tversion\n';
+const WHICH = 'which column is the uid, and which the number?';
+
+/** What people bring, as they save or type it, and what must come of each. */
+const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Read | Refused])[] = [
+  ['names as documented', 'uid,seq\n42,5000\n43,7000\n', TWO],
+  ['no names', '42,5000\n43,7000', TWO],
+  ['COPY, and mysql -N', '42\t5000\n43\t7000\n', TWO],
+  ['the largest numbers', '18446744073709551615,9223372036854775807\n', '18446744073709551615:9223372036854775807'],
+  ['a uid that repeats', '600,500\n600,950\n600,900\n', '600:500 600:950 600:900'],
+
+  ['the columns swapped', 'seq,uid\n5000,42\n7000,43\n', TWO],
+  ['the id of the row in front', 'id,uid,seq\n1,42,5000\n2,43,7000\n', TWO],
+  ['the index of pandas in front', ',uid,seq\n0,42,5000\n1,43,7000\n', TWO],
+  ['other names', 'user_id,last_seq\n42,5000\n43,7000\n', TWO],
+  ['other names, swapped', 'currentValue;Account ID\n5000;42\n7000;43\n', TWO],
+  ['a table of messages', 'uid,MAX(id)\n42,5000\n43,7000\n', TWO],
+  ['a query that computes the uid', 'SUBSTR(biz_tag, 7)\tmax_id\n42\t5000\n43\t7000\n', TWO],
+  ['columns that nobody asked for', 'uid,note,seq,updated_at\n42,a,5000,2024-01-01\n43,"b,\nc",7000,\n', TWO],
+  ['names that say nothing', 'a,b\n42,5000\n', { refused: `list:1: ${WHICH} there are 'a', 'b'` }],
+  ['two uids', 'user_id,account_id,seq\n1,42,5000\n', { refused: WHICH }],
+  ['two numbers', 'uid,cur_seq,max_seq\n42,5000,9000\n', { refused: WHICH }],
+  ['how many there are, and not how far they go', 'uid,count(*)\n42,17\n', { refused: WHICH }],
+  ['a uid and the id of its row', 'id,uid\n1,42\n', { refused: WHICH }],
+  ['one column', 'uid\n42\n', { refused: WHICH }],
+  ['a title', 'Counters of May,\n,\nuid,seq\n42,5000\n', { refused: `list:1: ${WHICH}` }],
+
+  [
+    "Leaf's table",
+    'biz_tag\tmax_id\tstep\tdescription\tupdate_time\n42\t5000\t1000\t"new\t2024-01-01 00:00:00\n43\t7000\t2000\tNULL\t2024-01-01 00:00:00\n',
+    TWO,
+  ],
+  ["Leaf's table without names", '42\t5000\t1000\tnew\t2024-01-01\n', { refused: 'list:1: 5 columns and no names' }],
+  ["TinyID's table", `${TINYID}1\t42\t1\t5000\t1000\t1\t0\t2018-07-21 23:52:58\t2018-07-22 23:19:27\t3\n`, '42:5000'],
+  ["TinyID's table without names", '1\t42\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n', { refused: 'list:1: 10 columns and no names' }],
+  [
+    'names of counters',
+    `${TINYID}1\torder\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n`,
+    {
+      refused:
+        "list:2: a uid must be a whole number in [0, 2^64), got 'order': let the query give each name its uid, such as SELECT CASE biz_type WHEN 'order' THEN 1 END AS uid, max_id AS seq",
+    },
+  ],
+  [
+    'a range that only begins at the number',
+    'name,current_value,increment\n1,5000,100\n',
+    { refused: 'let the query print name AS uid, current_value + increment AS seq' },
+  ],
+  ['segments without names', '0\t3000\t1000\n1\t9000\t1000\n', '0:3000 1:9000'],
+  ['three columns without names', '1,42,5000\n2,43,7000\n', { refused: 'list:1: 3 columns and no names' }],
+  ['three columns that only begin as segments', '1,5000,1000\n2,43,1000\n', { refused: 'list:2: 3 columns and no names' }],
+  ['one row of three columns', '1,5000,1000\n', { refused: 'list:1: 3 columns and no names' }],
+
+  [
+    'a name that the query forgot',
+    '\\N\t9000\n1\t5000\n',
+    { refused: "list:1: a uid must be a whole number in [0, 2^64), got '\\N': the query found nothing there" },
+  ],
+  [
+    'the same from mysql',
+    'CASE biz_tag WHEN 1 THEN 1 END\tmax_id\nNULL\t9000\n',
+    { refused: "list:2: a uid must be a whole number in [0, 2^64), got 'NULL': the query found nothing" },
+  ],
+  ['a blank before the first uid', '" 42",5000\n43,7000\n', TWO],
+  ['an apostrophe before the first uid', "'42,5000\n43,7000\n", { refused: 'list:1: a uid must be' }],
+  ['a text before the first number', 'alice,5000\n43,7000\n', { refused: "list:1: a uid must be a whole number in [0, 2^64), got 'alice'" }],
+  ['the names again, where files were joined', 'uid,seq\n42,5000\n\ufeffuid,seq\n43,7000\n', TWO],
+  ['other names in the middle', 'uid,seq\n42,5000\nseq,uid\n7000,43\n', { refused: 'list:3: a uid must be' }],
+
+  ['semicolons', 'uid;seq\n42;5000\n43;7000\n', TWO],
+  ['bars, as psql -A has them', 'uid|seq\n42|5000\n43|7000\n', TWO],
+  ["Excel's line for the separator", 'sep=;\nuid;seq\n42;5000\n43;7000\n', TWO],
+  ['quotes around all', '"uid","seq"\r\n"42","5000"\r\n"43","7000"\r\n', TWO],
+  ['quotes and tabs', '"uid"\t"seq"\n"42"\t"5000"\n"43"\t"7000"\n', TWO],
+  ['blanks around all', ' uid , seq\n 42 , 5000\n43 ,"7000" \n', TWO],
+  ['blank rows', '\n  \nuid,seq\n42,5000\n,\n\n43,7000\n,\n', TWO],
+  ['line ends of an old Mac', 'uid,seq\r42,5000\r43,7000\r', TWO],
+  ['a separator at the end of each row', 'uid,seq\n42,5000,\n43,7000,\n', TWO],
+  ['a byte-order mark', '\ufeffuid,seq\n42,5000\n43,7000\n', TWO],
+  ['UTF-16', Buffer.from('\ufeffuid\tseq\r\n42\t5000\r\n43\t7000\r\n', 'utf16le'), TWO],
+  ['UTF-16 in the other order', Buffer.from('\ufeffuid,seq\n42,5000\n43,7000\n', 'utf16le').swap16(), TWO],
+  ['UTF-16 without a mark', Buffer.from('42,5000\n43,7000\n', 'utf16le'), TWO],
+  ['a quote that never ends', 'uid,seq,note\n42,5000,"a\n43,7000,b\n', { refused: 'the quotes of this row do not match' }],
+  ['a table drawn for people', ' uid | seq  \n-----+------\n  42 | 5000\n', { refused: 'list:2: a uid must be' }],
+
+  ['thousands', '42\t1,234,567\n43\t2.345.678\n44\t3 456\n', '42:1234567 43:2345678 44:3456'],
+  ['thousands, or a fraction', 'uid;seq\n42;1.234\n', { refused: "got '1.234': are these thousands, or a fraction?" }],
+  [
+    'thousands that are fields',
+    'uid,seq\n42,1,234,567\n',
+    { refused: 'list:2: 4 fields, and the first row has 2: does a number have commas in it?' },
+  ],
+  ['thousands that are fields, behind an empty one', 'uid,seq,note\n43,7000,\n42,1,234,\n', { refused: 'list:3: 4 fields, and the first row has 3' }],
+  ['whole numbers with a point', '42.0,5000.0\n43.0,7000.00\n', TWO],
+  ['exponents with all digits', '4.2E+01,5.000e3\n43,7.000E+03\n', TWO],
+  ['an exponent that was rounded', '42\t1,00E+18\n', { refused: "got '1,00E+18': a spreadsheet has rounded it" }],
+  ['a fraction', '42,1.5\n', { refused: 'list:1: a number handed out must be a whole number in [0, 2^63)' }],
+  ['a negative uid', '-1,5\n', { refused: "list:1: a uid must be a whole number in [0, 2^64), got '-1'" }],
+  ['a uid too large', '18446744073709551616,1\n', { refused: 'list:1: a uid must be' }],
+  ['a number too large', '1,9223372036854775808\n', { refused: 'list:1: a number handed out must be' }],
+  ['no number', '42,5000\n43\n', { refused: "list:2: a number handed out must be a whole number in [0, 2^63), got ''" }],
+  ['a row without end', `42,${'1'.repeat(2_000_000)}`, { refused: 'a row has more than 1048576 characters' }],
+
+  [
+    'a workbook',
+    Buffer.from('PK\u0003\u0004\u0014\0\0\0\b\0[Content_Types].xml\u001b[31m', 'latin1'),
+    { refused: 'list is an Excel workbook: save the sheet as CSV' },
+  ],
+  ['an old workbook', Buffer.from('d0cf11e0a1b11ae1', 'hex'), { refused: 'list is an Excel workbook' }],
+  [
+    'a workbook of LibreOffice',
+    Buffer.from('PK\u0003\u0004mimetypeapplication/vnd.oasis.opendocument.spreadsheet'),
+    { refused: 'list is an OpenDocument workbook' },
+  ],
+  ['a compressed table', Buffer.from('1f8b0800', 'hex'), { refused: 'list is compressed' }],
+  ['a web page named .xls', '<html><table><tr><td>42</td></tr></table>', { refused: 'list is HTML or XML' }],
+  ['JSON', '[{"uid":42,"seq":5000}]', { refused: 'list is JSON' }],
+  ['other bytes', Buffer.from('SQLite format 3\0\u0010\0\u001b[31m,', 'latin1'), { refused: "'SQLite format 3\\u{0}\\u{10}\\u{0}\\u{1b}[31m'" }],
+  ['nothing', '', ''],
+];
+
+describe('a table of uids and numbers', () => {
+  for (const [what, text, comes] of TABLES) {
+    it(`${typeof comes === 'string' ? 'is read' : 'is refused'} with ${what}`, async () => {
+      const bytes = Buffer.from(text);
+      // Wherever a chunk ends; a long one only in large pieces, or it would take a while.
+      for (const size of bytes.length > 10_000 ? [65_536] : [1, 3, 65_536]) {
+        const read = await drain(pairsOf({ chunks: cut(bytes, size), name: 'list' }));
+        if (typeof comes === 'string') expect(read, `by ${size}`).to.equal(comes);
+        else expect(read, `by ${size}`).to.contain(`INVALID_ARGUMENT `).and.to.contain(comes.refused);
+      }
+    });
+  }
+
+  it('has the columns that the user says, with other names above them or none', async () => {
+    for (const text of ['7,42,5000,x\n8,43,7000,x\n', 'a,b,c,d\n7,42,5000,x\n8,43,7000,x\n'])
+      expect(await drain(pairsOf({ chunks: cut(Buffer.from(text), 5), name: 'list', columns: ['id', 'uid', 'seq', '-'] })), text).to.equal(TWO);
+    expect(await drain(pairsOf({ chunks: cut(Buffer.from('1,2\n'), 5), name: 'list', columns: ['x', 'y'] }))).to.contain(`--columns: ${WHICH}`);
+  });
+
+  it('says in which line each pair was, behind fields of several lines, too', async () => {
+    const lines: number[] = [];
+    for await (const { line } of pairsOf({ chunks: cut(Buffer.from('uid,seq,note\r\n1,2,"a\r\nb"\r\n\r\n3,4,\r\n'), 4), name: 'list' }))
+      lines.push(line);
+    expect(lines).to.deep.equal([2, 5]);
+  });
+});
+
+describe('pairs that a command prints', () => {
+  it('are all there only when it ends with 0', async () => {
+    expect(await drain(printed('echo uid,seq; echo 7,70'))).to.equal('7:70');
+    for (const [command, how] of [
+      ['echo 7,70; exit 3', 'exit code 3'],
+      ['echo 7,70; kill -9 $$', 'SIGKILL'],
+      ['echo 7,70,2; exit 3', 'exit code 3'],
+    ] as const)
+      expect(await drain(printed(command))).to.contain(`INVALID_ARGUMENT the command ended with ${how}, so counters may be missing`);
+  });
+
+  it('are not waited for when one of them is no pair', async () => {
+    expect(await drain(printed('echo 7,x; yes 8,80 2>/dev/null'))).to.contain('list:1: a number handed out');
+  });
+});
+
+function printed(command: string): AsyncGenerator<Pair> {
+  return pairsOf({ chunks: printedBy(command), name: 'list' });
+}
+
+async function drain(pairs: AsyncIterable<Pair>): Promise<string> {
+  const all: string[] = [];
+  try {
+    for await (const { uid, seq } of pairs) all.push(`${uid}:${seq}`);
+    return all.join(' ');
+  } catch (error) {
+    if (error instanceof SeqError) return `${error.code} ${error.message}`;
+    throw error;
+  }
+}
+
+async function* cut(bytes: Buffer, size: number): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
+}

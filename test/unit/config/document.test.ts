@@ -1,0 +1,160 @@
+import { expect } from 'chai';
+import { examineConfig } from '../../../src/config/config.js';
+import { ConfigDocument, formatProblem } from '../../../src/config/document.js';
+
+const STORE = `# a store
+role: store
+name: a
+cluster: '0123456789abcdef0123456789abcdef'
+nodeId: 1
+dataDir: /data/a
+listen: 127.0.0.1:1
+peerListen: 127.0.0.1:2
+members:
+  - id: 1
+    name: a
+    peerAddress: 127.0.0.1:2
+    address: 127.0.0.1:1
+`;
+
+const problemsOf = (text: string): string[] => examineConfig(text, 's.yaml').problems.map(formatProblem);
+
+describe('config document', () => {
+  it('finds the line of a key, of an item, and of what should have a key that is missing', () => {
+    const document = new ConfigDocument(STORE, 's.yaml');
+    expect(
+      [['role'], ['members'], ['members', 0], ['members', 0, 'address'], ['members', 0, 'zone'], ['lease']].map((path) => document.lineOf(path)),
+    ).to.deep.equal([2, 9, 10, 13, 10, 2]);
+    expect(new ConfigDocument('', 'x').lineOf(['role'])).to.equal(undefined);
+  });
+
+  it('follows an alias to where the value stands', () => {
+    expect(new ConfigDocument('a: &here\n  b: 1\nc: *here\n', 'x').lineOf(['c', 'b'])).to.equal(2);
+  });
+
+  const rows: readonly [string, string, readonly string[]][] = [
+    ['a wrong unit', `${STORE}lease: 3000\n`, ["s.yaml:14: lease: a duration is a number with a unit, such as '500ms', '2s' or '5m', got 3000"]],
+    [
+      'unknown keys, each with its line and the key that was meant',
+      `${STORE}laese: 3s\nsomething: 1\n`,
+      [
+        "s.yaml:14: unknown key 'laese'; did you mean lease?; a misspelt key would change nothing, so it is refused",
+        "s.yaml:15: unknown key 'something'; a misspelt key would change nothing, so it is refused",
+      ],
+    ],
+    [
+      'an unknown key of a member',
+      STORE.replace('    address', '    adress'),
+      [
+        's.yaml:10: members.0.address: is required',
+        "s.yaml:13: members.0: unknown key 'adress'; did you mean address?; a misspelt key would change nothing, so it is refused",
+      ],
+    ],
+    [
+      'a rule of two keys',
+      `${STORE}\nlease: 2s\n`,
+      ['s.yaml:15: lease: a lease must outlast two election rounds: lease 2000ms <= 2 x 1000ms; lengthen lease or shorten election'],
+    ],
+    [
+      'a rule of heartbeats',
+      `${STORE}heartbeat: 200ms\n`,
+      ['s.yaml:14: heartbeat: must be at least 1ms, and 3 of them must fit in election: 200ms x 3 > 500ms'],
+    ],
+    [
+      'a range upside down',
+      `${STORE}geometry: { firstUid: 2, lastUid: 1 }\n`,
+      ['s.yaml:14: geometry: a set needs 0 <= firstUid <= lastUid <= 18446744073709551615, got 2..1'],
+    ],
+    ['a name that is another’s', STORE.replace('name: a', 'name: b'), ["s.yaml:3: name: must be that of member 1, 'a', got 'b'"]],
+    [
+      'a port that others reach',
+      STORE.replace('listen: 127.0.0.1:1', 'listen: 10.0.0.1:1'),
+      ['s.yaml:7: listen: others can reach 10.0.0.1:1 and nothing protects it: it needs tls, or insecure: true, or an address on loopback'],
+    ],
+    ['what is not YAML', 'role: store\nname: [\n', ['s.yaml:3: is not YAML: ']],
+    [
+      'an IPv6 address and a star without quotes, and of all else',
+      STORE.replace('listen: 127.0.0.1:1', 'listen: [::1]:1 # [::1]:5').replace('peerListen: 127.0.0.1:2', 'peerListen: *:2') + 'lease: 3000\n',
+      [
+        "s.yaml:7: is not YAML: to YAML brackets begin a list; put the address in quotes: '[::1]:1'",
+        "s.yaml:8: is not YAML: Unresolved alias; put a value that begins with a star in quotes: '*:2'",
+        's.yaml:8: peerListen: others can reach *:2 and nothing protects it',
+        's.yaml:14: lease: a duration is a number with a unit',
+      ],
+    ],
+    [
+      'IPv6 addresses in lists',
+      "role: alloc\nname: b\nlisten: '[::1]:3'\nstores: [[::1]:1, '[::1]:2', [fe80::1]:4]\n",
+      [
+        "s.yaml:4: is not YAML: to YAML brackets begin a list; put the address in quotes: '[::1]:1'",
+        "s.yaml:4: is not YAML: to YAML brackets begin a list; put the address in quotes: '[fe80::1]:4'",
+      ],
+    ],
+    [
+      'a key twice, a path of Windows and a block without keys, and of the rest',
+      `${STORE}lease: 3s\nlease: 4s\ntls:\ndrift: 90%\nadminListen: "C:\\data"\n`,
+      [
+        's.yaml:15: is not YAML: Map keys must be unique',
+        's.yaml:16: tls: must have keys of its own, indented below it',
+        's.yaml:17: drift: ',
+        's.yaml:18: is not YAML: Invalid escape sequence \\d; put the value in single quotes',
+        's.yaml:18: adminListen: an address is host:port',
+      ],
+    ],
+    ['a tab', `${STORE}tls:\n\tca: x\n`, ['s.yaml:15: is not YAML: Tabs are not allowed as indentation; indent with blanks']],
+    [
+      'a colon in a value, with what to do',
+      'role: alloc\nname: a: b\n',
+      ["s.yaml:2: is not YAML: Nested mappings are not allowed in compact mappings; correct the indentation, or put a value that has ': ' in quotes"],
+    ],
+    [
+      'a role in capitals, and of the rest',
+      STORE.replace('role:', 'Role:').replace('dataDir', 'data_dir') + 'raiseBy: 0\n',
+      [
+        "s.yaml:2: unknown key 'Role'; did you mean role?",
+        "s.yaml:6: unknown key 'data_dir'; did you mean dataDir?",
+        's.yaml:2: dataDir: is required',
+        's.yaml:14: raiseBy: must be a whole number',
+      ],
+    ],
+    [
+      'a role that is none, and of the rest',
+      STORE.replace('role: store', 'role: Store') + 'raiseBy: 0\n',
+      ["s.yaml:2: role: must be 'store' or 'alloc', got 'Store'", 's.yaml:14: raiseBy: must be a whole number'],
+    ],
+    [
+      'several rules of several keys',
+      `${STORE.replace('  - id: 1', '  - id: 2')}heartbeat: 200ms\nlease: 2s\ngeometry: { firstUid: 2, lastUid: 1 }\nadminListen: 10.0.0.1:1\n`,
+      [
+        's.yaml:5: nodeId: must be the id of one of the members, got 1',
+        's.yaml:14: heartbeat: ',
+        's.yaml:15: lease: a lease must outlast two election rounds',
+        's.yaml:16: geometry: ',
+        's.yaml:17: adminListen: others can reach 10.0.0.1:1',
+      ],
+    ],
+  ];
+  it('takes the blanks of a page that it was copied from for blanks', () => {
+    expect(problemsOf(STORE.replace('name: a', 'name:\u00A0a').replaceAll('    ', '\u00A0\u00A0\u00A0\u00A0'))).to.deep.equal([]);
+  });
+
+  it('tells of a file that is something else in a few lines', () => {
+    expect(problemsOf('error: this: that\n'.repeat(50))).to.have.length(10);
+  });
+
+  it('takes a whole number in quotes for one', () => {
+    expect(problemsOf(STORE.replace('nodeId: 1', "nodeId: '1'"))).to.deep.equal([]);
+  });
+
+  for (const [what, text, wanted] of rows) {
+    it(`says file, line, key, value and rule of ${what}`, () => {
+      const found = problemsOf(text);
+      expect(found).to.have.length(wanted.length);
+      for (const line of wanted)
+        expect(
+          found.some((one) => one.startsWith(line)),
+          `${line}\n--- got\n${found.join('\n')}`,
+        ).to.equal(true);
+    });
+  }
+});

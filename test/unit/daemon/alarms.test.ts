@@ -1,0 +1,65 @@
+import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { bytesIn, DiskWatch, LOOK_EVERY_MS } from '../../../src/daemon/alarms.js';
+import { AlarmBoard } from '../../../src/model/alarms.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+const GIB = 1_073_741_824;
+
+describe('the watch over the disk of a store', () => {
+  it('tells of a disk without room each time that it gets there, and not while it stays so', async () => {
+    const alarms = new AlarmBoard();
+    const clock = new VirtualClock();
+    let freeBytes: number | undefined = 9 * GIB;
+    const room = () => Promise.resolve(freeBytes === undefined ? undefined : { freeBytes, sizeBytes: 10 * GIB });
+    const watch = new DiskWatch({ alarms, clock, folder: '/data' }, { room, bytesIn: () => Promise.resolve(5) });
+    const look = async (free: number | undefined): Promise<string[]> => {
+      freeBytes = free;
+      await clock.elapse(LOOK_EVERY_MS);
+      return alarms.alarms.map(({ kind, what }) => `${kind} ${what}`);
+    };
+    expect(await look(9 * GIB)).to.deep.equal([]);
+    expect(await look(GIB / 2)).to.deep.equal(['NOSPACE 512 of 10240 MiB are free at /data']);
+    expect(watch.use).to.deep.equal({ dataBytes: 5, freeBytes: GIB / 2 });
+    alarms.disarm(undefined);
+    expect(await look(GIB / 4), 'somebody knows').to.deep.equal([]);
+    expect([await look(undefined), watch.use], 'nobody can say').to.deep.equal([[], undefined]);
+    expect(await look(9 * GIB)).to.deep.equal([]);
+    expect(await look(GIB / 4), 'once more').to.have.length(1);
+    watch.end();
+    alarms.disarm(undefined);
+    await look(9 * GIB);
+    expect(await look(GIB / 4), 'nobody looks any more').to.deep.equal([]);
+  });
+
+  it('adds up what is in the folder and below it', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-disk-'));
+    try {
+      mkdirSync(join(folder, 'db'));
+      writeFileSync(join(folder, 'a'), '123');
+      writeFileSync(join(folder, 'db', 'b'), '4567');
+      expect([await bytesIn(folder), await bytesIn(join(folder, 'none'))]).to.deep.equal([7, 0]);
+    } finally {
+      rmSync(folder, { recursive: true });
+    }
+  });
+
+  it('counts what it may read beside a folder that it may not, as lost+found is one', async function () {
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-disk-watch-'));
+    const isRoot = process.getuid?.() === 0;
+    try {
+      writeFileSync(join(folder, 'a'), '123');
+      mkdirSync(join(folder, 'lost+found'), { mode: 0 });
+      chmodSync(folder, 0o755);
+      // Root reads everything.
+      if (isRoot) process.seteuid?.(65_534);
+      expect(await bytesIn(folder)).to.equal(3);
+    } finally {
+      if (isRoot) process.seteuid?.(0);
+      chmodSync(join(folder, 'lost+found'), 0o700);
+      rmSync(folder, { recursive: true });
+    }
+  });
+});

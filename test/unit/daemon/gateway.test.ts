@@ -1,0 +1,45 @@
+import { expect } from 'chai';
+import { systemClock as clock } from '../../../src/base/clock.js';
+import { systemRandom as random } from '../../../src/base/random.js';
+import { MemorySeqServer } from '../../../src/client/testing.js';
+import { withGateway } from '../../../src/daemon/alloc.js';
+import type { ProcessContext } from '../../../src/daemon/process.js';
+import { grpcWire } from '../../../src/rpc/transport.js';
+import { ask } from '../gateway/http.js';
+
+describe('an AllocSvr with an HTTP gateway', () => {
+  it('is not ready from the first moment of its stop, and serves over HTTP until the AllocSvr has handed everything over', async () => {
+    const memory = await MemorySeqServer.start();
+    let address = '';
+    let handOver = (): void => undefined;
+    let isStopping = false;
+    const running = await withGateway({
+      address: '127.0.0.1:0',
+      context: { clock, random, log: { write: () => undefined } as unknown as ProcessContext['log'], fail: (error) => expect.fail(String(error)) },
+      security: { wire: grpcWire, callers: undefined },
+      observe: () => undefined,
+      watch: (gateway) => (address = gateway.address),
+      watchClient: () => undefined,
+      start: async () => ({
+        address: memory.address,
+        table: () => memory.table,
+        charge: () => undefined,
+        stop: () => {
+          isStopping = true;
+          return new Promise<void>((resolve) => (handOver = resolve));
+        },
+      }),
+    });
+    const next = () => ask(address, { method: 'POST', path: '/v1/uids/1:next' });
+    expect((await ask(address, { path: '/readyz' })).status).to.equal(200);
+    const stopped = running.stop();
+    expect(isStopping).to.equal(true);
+    expect((await ask(address, { path: '/readyz' })).status).to.equal(503);
+    expect((await next()).json).to.include({ seq: '1' });
+    handOver();
+    expect((await next()).json).to.include({ seq: '2' });
+    await stopped;
+    expect(String(await next().catch((error: unknown) => error))).to.include('ECONNREFUSED');
+    await memory.close();
+  });
+});

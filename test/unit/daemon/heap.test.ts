@@ -1,0 +1,81 @@
+import { getHeapStatistics, setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { expect } from 'chai';
+import { sleep, systemClock } from '../../../src/base/clock.js';
+import { SeqClient } from '../../../src/client/client.js';
+import { collectInSteps, TIDY_EVERY_MS, tidyWhenIdle } from '../../../src/daemon/heap.js';
+import { TestCluster } from '../../jepsen/cluster.js';
+import { freePorts } from '../../jepsen/ports.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+const FRAMES = 30_000;
+const OPS_PER_FRAME = 256;
+const CALLERS = 16;
+/** Times that V8 may mark all of an AllocSvr's heap from its start to the last frame: 1 with Node 20, 5 with Node 24, and 10 or more by V8's own measure. */
+const MARKS_MAX = 7;
+
+describe('the heap of a server', function () {
+  this.timeout(60_000);
+
+  it('is not marked whole for the buffers of frames', async () => {
+    const [port] = await freePorts(1);
+    const adminListen = `127.0.0.1:${port}`;
+    const cluster = await TestCluster.start({ stores: 1, allocs: 1, allocConfig: { adminListen } });
+    try {
+      await callFrames(cluster.endpoints);
+      const page = await (await fetch(`http://${adminListen}/metrics`)).text();
+      // A kind that never happened has no line. With V8's own measure it is 10 to 19 in four runs of five.
+      const [, markCount = '0'] = /^nodejs_gc_duration_seconds_count{kind="major"} (\d+)$/m.exec(page) ?? [];
+      expect(page).to.match(/^nodejs_gc_duration_seconds_count{kind="minor"} [1-9]/m);
+      expect(Number(markCount)).to.be.at.most(MARKS_MAX);
+    } finally {
+      await cluster.dispose();
+    }
+  });
+});
+
+describe('the heap of a node that has little to do', function () {
+  this.timeout(30_000);
+
+  it('is tidied once a minute, and not while the node is busy', async () => {
+    const clock = new VirtualClock();
+    let busyMs = 5_000;
+    let collectedCount = 0;
+    const stop = tidyWhenIdle({ clock, activeMs: () => busyMs, collect: () => (collectedCount += 1) });
+    const countAfter = async (newlyBusyMs: number): Promise<number> => {
+      busyMs += newlyBusyMs;
+      await clock.elapse(TIDY_EVERY_MS);
+      return collectedCount;
+    };
+    expect([await countAfter(100), await countAfter(30_000), await countAfter(12_001), await countAfter(12_000)]).to.deep.equal([1, 1, 1, 2]);
+    stop();
+    expect(await countAfter(0)).to.equal(2);
+  });
+
+  it('gives back what is no longer needed, without a word to V8 but that', async () => {
+    const usedMb = (): number => getHeapStatistics().used_heap_size / 1e6;
+    let needed: object[] | undefined = Array.from({ length: 600_000 }, (_, at) => ({ at, text: `number ${at}` }));
+    // Whole, and at once: V8 has nothing more to do by itself, and what is left is too old to go with the young ones.
+    setFlagsFromString('--expose-gc');
+    runInNewContext('gc()');
+    setFlagsFromString('--no-expose-gc');
+    const fullMb = usedMb();
+    expect(needed).to.have.length(600_000);
+    needed = undefined;
+    collectInSteps();
+    // V8 itself would look again after 8 s.
+    for (let waits = 0; waits < 100 && usedMb() > fullMb - 25; waits += 1) await sleep(systemClock, 50);
+    expect(usedMb()).to.be.below(fullMb - 25);
+    expect('gc' in globalThis).to.equal(false);
+  });
+});
+
+async function callFrames(endpoints: readonly string[]): Promise<void> {
+  const client = await SeqClient.connect({ endpoints });
+  let left = FRAMES;
+  const caller = async (): Promise<void> => {
+    while (left-- > 0) await client.nextMany(Array.from({ length: OPS_PER_FRAME }, (_, at) => (left * 1_009 + at * 997) % 1_000_000));
+  };
+  await Promise.all(Array.from({ length: CALLERS }, caller));
+  await client.close();
+}

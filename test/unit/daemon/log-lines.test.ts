@@ -1,0 +1,26 @@
+import { expect } from 'chai';
+import type { NodeLog } from '../../../src/daemon/log-lines.js';
+import { LogThreshold } from '../../../src/telemetry/log-level.js';
+import { createLog } from '../../../src/telemetry/log.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+describe('the log of a node', () => {
+  it('takes a line that is documented, and the compiler refuses every other', () => {
+    const lines: string[] = [];
+    const threshold = new LogThreshold({ level: 'debug', clock: new VirtualClock() });
+    const log: NodeLog = createLog({ node: 'a', threshold, sink: { write: (line) => void lines.push(line) } });
+    log.component('supervisor').write('info', 'workerServes', { worker: 'a-1', pid: 1 });
+    expect(lines[0]).to.include('"component":"supervisor","event":"workerServes","worker":"a-1","pid":1');
+    // The build fails when one of these compiles.
+    // @ts-expect-error: no such event.
+    log.write('info', 'workerServes', { worker: 'a-1', pid: 1 });
+    // @ts-expect-error: another level than the documented one.
+    log.write('warn', 'processStopped', {});
+    // @ts-expect-error: a field is missing.
+    log.write('info', 'processReady', { address: 'x:1' });
+    // @ts-expect-error: a field that is not documented.
+    log.write('info', 'processStopping', { signal: 'SIGTERM', why: '' });
+    // @ts-expect-error: no such component.
+    log.component('stoer');
+  });
+});

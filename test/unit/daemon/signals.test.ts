@@ -1,0 +1,71 @@
+import { expect } from 'chai';
+import { listenForQuit } from '../../../src/daemon/signals.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+describe('quit', () => {
+  /** Raises a signal for the listeners only: SIGINT would reach mocha as well. */
+  const raise = (signal: 'SIGHUP' | 'SIGTERM'): void => void process.emit(signal);
+
+  it('settles at the first signal, and cuts at a second one', async () => {
+    const clock = new VirtualClock();
+    let cuts = 0;
+    const quit = listenForQuit({ clock, onSecond: () => (cuts += 1), isAtTerminal: true });
+    try {
+      raise('SIGHUP');
+      expect(await quit.asked).to.equal('SIGHUP');
+      clock.advance(501);
+      raise('SIGTERM');
+      expect(cuts).to.equal(1);
+    } finally {
+      quit.dispose();
+    }
+  });
+
+  it('takes a signal that npm passes on for the same key press', () => {
+    const clock = new VirtualClock();
+    let cuts = 0;
+    const quit = listenForQuit({ clock, onSecond: () => (cuts += 1), isAtTerminal: true });
+    try {
+      raise('SIGHUP');
+      clock.advance(500);
+      raise('SIGHUP');
+      expect(cuts).to.equal(0);
+    } finally {
+      quit.dispose();
+    }
+  });
+
+  it('without a terminal outlives SIGHUP, as nohup wants it, and the npm that started it and does not', async () => {
+    const clock = new VirtualClock();
+    const variable = process.env['npm_lifecycle_event'];
+    process.env['npm_lifecycle_event'] = 'start';
+    const reasonAfter = async (...signals: readonly ('SIGHUP' | 'SIGTERM')[]): Promise<string> => {
+      let reason = 'none';
+      let parent = process.pid;
+      const quit = listenForQuit({ clock, onSecond: () => undefined, isAtTerminal: false, parentPid: () => parent });
+      void quit.asked.then((why) => (reason = why));
+      try {
+        for (const signal of signals) raise(signal);
+        parent = 1;
+        await clock.elapse(2_000);
+        return reason;
+      } finally {
+        quit.dispose();
+      }
+    };
+    try {
+      expect(await reasonAfter('SIGHUP')).to.equal('none');
+      expect(await reasonAfter()).to.equal('the end of npm');
+      expect(await reasonAfter('SIGHUP', 'SIGTERM')).to.equal('SIGTERM');
+    } finally {
+      if (variable === undefined) delete process.env['npm_lifecycle_event'];
+      else process.env['npm_lifecycle_event'] = variable;
+    }
+  });
+
+  it('leaves no listener behind', () => {
+    const before = process.listenerCount('SIGTERM');
+    listenForQuit({ clock: new VirtualClock(), onSecond: () => undefined }).dispose();
+    expect(process.listenerCount('SIGTERM')).to.equal(before);
+  });
+});

@@ -1,0 +1,77 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { expect } from 'chai';
+import { freePorts } from '../../jepsen/ports.js';
+import { projectRoot } from '../../project-root.js';
+
+const MAIN = join(projectRoot, 'dist/src/cli/main.js');
+
+describe('seqsvr start with doubtful values', () => {
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-start-'));
+  let ports: readonly number[];
+  const running = new Set<ChildProcess>();
+  before(async () => {
+    ports = await freePorts(2);
+  });
+  after(async () => {
+    for (const child of running) await ended(child, 'SIGKILL');
+    rmSync(folder, { recursive: true });
+  });
+
+  const storeText = (dataDir: string, more = ''): string =>
+    `role: store\nname: a\ncluster: '${'a'.repeat(32)}'\nnodeId: 1\ndataDir: ${dataDir}\nlisten: 127.0.0.1:${ports[0]}\npeerListen: 127.0.0.1:${ports[1]}\n` +
+    `members: [{ id: 1, name: a, peerAddress: '127.0.0.1:${ports[1]}', address: '127.0.0.1:${ports[0]}' }]\n${more}`;
+
+  /** Starts a node in `folder` and reads its log until it serves or has ended. */
+  async function start(
+    text: string,
+  ): Promise<{ readonly child: ChildProcess; readonly log: readonly Record<string, unknown>[]; readonly said: string }> {
+    writeFileSync(join(folder, 'node.yaml'), text);
+    const child = spawn(process.execPath, [MAIN, 'start', '--config', 'node.yaml'], { cwd: folder, stdio: ['ignore', 'ignore', 'pipe'] });
+    running.add(child);
+    child.once('exit', () => running.delete(child));
+    const log: Record<string, unknown>[] = [];
+    let said = '';
+    await new Promise<void>((resolve) => {
+      createInterface({ input: child.stderr }).on('line', (line) => {
+        if (line.startsWith('{')) log.push(JSON.parse(line) as Record<string, unknown>);
+        else said += `${line}\n`;
+        if (log.at(-1)?.['event'] === 'processReady') resolve();
+      });
+      child.once('close', () => resolve());
+    });
+    return { child, log, said };
+  }
+
+  function ended(child: ChildProcess, signal?: NodeJS.Signals): Promise<number | null> {
+    if (child.exitCode !== null) return Promise.resolve(child.exitCode);
+    const exit = new Promise<number | null>((resolve) => child.once('exit', resolve));
+    if (signal !== undefined) child.kill(signal);
+    return exit;
+  }
+
+  it('founds nothing, and says all of them', async () => {
+    const { child, said } = await start(storeText('~/a', 'drift: 0.01\n'));
+    expect(await ended(child)).to.equal(2);
+    expect(said).to.include("node.yaml:5: dataDir: names a folder called '~'").and.to.include('node.yaml:9: drift: a number without a unit');
+    expect(existsSync(join(folder, '~'))).to.equal(false);
+  });
+
+  it('goes on with data that it has, where they are, and warns', async () => {
+    const first = await start(storeText("'./~/a'"));
+    expect(first.log.some(({ event }) => event === 'settingDoubted')).to.equal(false);
+    await ended(first.child, 'SIGTERM');
+    expect(existsSync(join(folder, '~/a/identity.json'))).to.equal(true);
+    const second = await start(storeText('~/a', 'drift: 0.01\nkeepLogEntries: 10.000\n'));
+    expect(second.log.filter(({ event }) => event === 'settingDoubted').map(({ level, at, key }) => [level, at, key])).to.deep.equal([
+      ['warn', 'node.yaml:5', 'dataDir'],
+      ['warn', 'node.yaml:9', 'drift'],
+      ['warn', 'node.yaml:10', 'keepLogEntries'],
+    ]);
+    expect(second.log.at(-1)?.['event'], second.said).to.equal('processReady');
+    await ended(second.child, 'SIGTERM');
+  });
+});

@@ -1,0 +1,42 @@
+import { expect } from 'chai';
+import type { AllocServer } from '../../../src/alloc/server.js';
+import { DurationCounts } from '../../../src/base/histogram.js';
+import { allocTelemetry } from '../../../src/daemon/telemetry.js';
+import { NO_FIGURES } from '../../../src/rpc/server/server.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+describe('allocTelemetry', () => {
+  it('walks over all sections once a page', async () => {
+    let walkCount = 0;
+    /** As much of a node as metrics look at. */
+    const server = {
+      gateFigures: NO_FIGURES,
+      exchangeFigures: {
+        streamCount: 0,
+        frameCount: 0,
+        opCount: 0,
+        lateOpCount: 0,
+        answeredCount: 0,
+        overQuotaCount: 0,
+        failedCounts: {},
+        replies: new DurationCounts(),
+      },
+      node: {
+        handedOutCount: 0,
+        burnRefusedCount: 0,
+        sectionCount: 1,
+        leaseLeftMsAt: () => 1_000,
+        isServingAt: () => true,
+        sectionFigures: () => {
+          walkCount += 1;
+          return Promise.resolve({ residentUidCount: 1_024, headroomRatioMin: 0.5 });
+        },
+      },
+    } as unknown as AllocServer;
+    const telemetry = allocTelemetry({ version: 'x', clock: new VirtualClock() });
+    telemetry.watch(server);
+    const page = await telemetry.metrics.render();
+    expect(page).to.contain('seqsvr_alloc_users_resident 1024').and.to.contain('seqsvr_alloc_headroom_ratio_min 0.5');
+    expect(walkCount).to.equal(1);
+  });
+});

@@ -1,0 +1,124 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { SeqError } from '../../../src/base/errors.js';
+import { systemRandom as random } from '../../../src/base/random.js';
+import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
+import { followTls, LOOK_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.js';
+import type { Log } from '../../../src/telemetry/log.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+const DAY_MS = 86_400_000;
+
+describe('the certificate files of a node', () => {
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-files-'));
+  after(() => rmSync(folder, { recursive: true }));
+  const files = { ca: join(folder, 'ca'), cert: join(folder, 'crt'), key: join(folder, 'key') };
+
+  let clock: VirtualClock;
+  let said: string[];
+  let reason = '';
+  const log: Log = {
+    write: (level, event, fields) => {
+      said.push(`${level} ${event}`);
+      reason = JSON.stringify(fields);
+    },
+    component: () => log,
+  };
+  const made = async (days: number): Promise<{ readonly ca: KeyedCertificate; readonly own: KeyedCertificate }> => {
+    const validity = { fromMs: clock.wallMs() - DAY_MS, toMs: clock.wallMs() + days * DAY_MS };
+    const ca = await makeCa({ name: 'r', validity, random });
+    return { ca, own: await makeLeaf({ ca, principal: { role: 'alloc', name: 'a' }, hosts: [], isServer: true, validity, random }) };
+  };
+  const put = ({ ca, own }: Awaited<ReturnType<typeof made>>): void => {
+    for (const [file, text] of [[files.ca, ca.cert] as const, [files.cert, own.cert] as const, [files.key, own.key] as const])
+      writeFileSync(file, text);
+  };
+
+  beforeEach(async () => {
+    clock = new VirtualClock();
+    said = [];
+    put(await made(100));
+  });
+
+  it('are taken over when they change, and only then', async () => {
+    const { identity, close } = followTls(files, { clock, log });
+    const first = identity.context;
+    clock.advance(LOOK_EVERY_MS);
+    expect([said, identity.context]).to.deep.equal([[], first]);
+    const next = await made(100);
+    put(next);
+    clock.advance(LOOK_EVERY_MS);
+    expect(said).to.deep.equal(['info certificateReplaced']);
+    expect(identity.material.cert).to.equal(next.own.cert);
+    expect(identity.context).to.not.equal(first);
+    close();
+  });
+
+  it('change nothing while they are no good, which is said once, and are taken over when they are good again', async () => {
+    const { identity, close } = followTls(files, { clock, log });
+    const first = identity.context;
+    const next = await made(100);
+    writeFileSync(files.cert, next.own.cert);
+    for (let look = 0; look < 3; look++) clock.advance(LOOK_EVERY_MS);
+    expect([said, identity.context]).to.deep.equal([['error certificateRefused'], first]);
+    put(next);
+    clock.advance(LOOK_EVERY_MS);
+    expect(said).to.deep.equal(['error certificateRefused', 'info certificateReplaced']);
+    close();
+  });
+
+  it('change nothing with roots that OpenSSL would pass over in silence', async () => {
+    const { identity, close } = followTls(files, { clock, log });
+    const { ca } = identity.material;
+    const next = await made(100);
+    for (const [text, why] of [
+      [`"${next.ca.cert}"`, 'each alone in its line'],
+      [next.ca.cert.slice(0, 300), 'is the file whole?'],
+      [next.own.cert, 'no root is in it'],
+      ['', 'the roots hold no certificate'],
+    ] as const) {
+      said = [];
+      writeFileSync(files.ca, text);
+      for (let look = 0; look < 3; look++) clock.advance(LOOK_EVERY_MS);
+      expect(said, why).to.deep.equal(['error certificateRefused']);
+      expect(reason).to.include(why);
+      expect(identity.material.ca).to.equal(ca);
+    }
+    close();
+  });
+
+  it('let a node start with roots that it always started with, and say which ones are not believed', async () => {
+    const next = await made(100);
+    writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
+    const { identity, close } = followTls(files, { clock, log });
+    expect([said, identity.material.ca]).to.deep.equal([['error certificatePassedOver'], next.ca.cert]);
+    close();
+    writeFileSync(files.ca, `"${next.ca.cert}"`);
+    followTls(files, { clock, log }).close();
+    expect(said).to.deep.equal(['error certificatePassedOver', 'error certificatePassedOver']);
+  });
+
+  it('must be whole for a node that begins', async () => {
+    const next = await made(100);
+    const tls = { ...files, peer: undefined, tokens: undefined };
+    expect(() => requireTls(tls)).not.to.throw();
+    writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
+    expect(() => requireTls(tls)).to.throw(SeqError, `${files.ca} and ${files.cert}: the roots: line `);
+    expect(() => requireTls({ ...tls, ca: files.cert, peer: files })).to.throw(SeqError, 'no root is in it');
+    expect(() => requireTls(undefined)).not.to.throw();
+  });
+
+  it('warn when they end within two weeks', async () => {
+    put(await made(13));
+    followTls(files, { clock, log }).close();
+    expect(said).to.deep.equal(['warn certificateEndsSoon']);
+  });
+
+  it('must be there and good to begin with', () => {
+    writeFileSync(files.key, 'no key');
+    expect(() => followTls(files, { clock, log })).to.throw('must be PEM and belong together');
+    expect(() => followTls({ ...files, ca: join(folder, 'none') }, { clock, log })).to.throw('none');
+  });
+});

@@ -1,0 +1,107 @@
+import { createHash } from 'node:crypto';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { LOOK_EVERY_MS } from '../../../src/daemon/tls-files.js';
+import { followTokens, lookupIn, parseTokens, readToken, TOKENS_MAX } from '../../../src/daemon/token-file.js';
+import type { Log } from '../../../src/telemetry/log.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+const hashOf = (token: string): string => createHash('sha256').update(token).digest('hex');
+const line = (token: string, who = 'client bob'): string => `${hashOf(token)} ${who}\n`;
+
+describe('a token file', () => {
+  it('says whose token it is by its hash, and knows no other', () => {
+    const lines = parseTokens(`# ours\n\n${line('one')}${line('two', 'monitor   scraper ')}`, 'tokens');
+    expect(lookupIn(lines, 'one')).to.deep.equal({ role: 'client', name: 'bob' });
+    expect(lookupIn(lines, 'two')).to.deep.equal({ role: 'monitor', name: 'scraper' });
+    for (const other of ['', 'thr', 'onee', hashOf('one')]) expect(lookupIn(lines, other), other).to.equal(undefined);
+  });
+
+  it('may have capitals in a hash, commas between the words, and comments', () => {
+    const lines = parseTokens(`${hashOf('one').toUpperCase()},Client,bob\n${hashOf('two')} monitor scraper # of Prometheus\n`, 'tokens');
+    expect([lookupIn(lines, 'one'), lookupIn(lines, 'two')]).to.deep.equal([
+      { role: 'client', name: 'bob' },
+      { role: 'monitor', name: 'scraper' },
+    ]);
+  });
+
+  it('shows no token that stands in the wrong place', () => {
+    const token = 'a0'.repeat(32);
+    for (const text of [`${hashOf('x')} ${token} bob`, `${hashOf('x')} client ${token}`, `${token}x client bob`, `client bob ${token}`])
+      expect(() => parseTokens(text, 'tokens')).to.throw(/^tokens:1: (?!.*a0a0)/);
+  });
+
+  for (const [why, text, rule] of [
+    ['a token in place of its hash', 'secret-token client bob', /^tokens:1: must be the SHA-256 of a token \(64 hex digits\), a role and a name$/],
+    ['a word too many', line('x', 'client bob jr'), /^tokens:1: must be/],
+    ['a role that there is not', `\n${line('x', 'root bob')}`, /^tokens:2: the role of a token must be client, admin or monitor, got 'root'/],
+    ['a role of a node', line('x', 'store s1'), /got 'store'/],
+    ['no name', line('x', 'client'), /the name must be 1 to 63/],
+    ['too many', line('x').repeat(TOKENS_MAX + 1), /at most 256 tokens, got 257/],
+  ] as const) {
+    it(`is refused with ${why}`, () => {
+      expect(() => parseTokens(text, 'tokens')).to.throw(rule);
+    });
+  }
+
+  it('is taken over when it changes, and changes nothing while it is no good, which is said once', () => {
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-tokens-'));
+    const file = join(folder, 'tokens');
+    const clock = new VirtualClock();
+    const said: string[] = [];
+    const log: Log = { write: (level, event) => void said.push(`${level} ${event}`), component: () => log };
+    writeFileSync(file, line('one'));
+    const { lookup, close } = followTokens(file, { clock, log });
+    const put = (text: string): void => {
+      writeFileSync(file, text);
+      for (let look = 0; look < 2; look++) clock.advance(LOOK_EVERY_MS);
+    };
+    put('nonsense');
+    expect([lookup('one')?.name, said]).to.deep.equal(['bob', ['error tokensRefused']]);
+    put(line('two'));
+    expect([lookup('one'), lookup('two')?.name, said.at(-1)]).to.deep.equal([undefined, 'bob', 'info tokensReplaced']);
+    close();
+    rmSync(folder, { recursive: true });
+  });
+});
+
+describe('the token of a caller', () => {
+  const TOKEN = 'Secret-token.of~bob+/==';
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-token-'));
+  const file = join(folder, 'token');
+  after(() => rmSync(folder, { recursive: true }));
+
+  for (const [how, bytes] of [
+    ['alone', TOKEN],
+    ['with a line end', `${TOKEN}\n`],
+    ['with a line end of Windows and a byte-order mark', `\uFEFF${TOKEN}\r\n`],
+    ['in UTF-16, as PowerShell writes it', Buffer.from(`\uFEFF${TOKEN}\r\n`, 'utf16le')],
+    ['below a comment', `# of bob, until May\n\n${TOKEN}\n`],
+    ['before a comment', `${TOKEN} # of bob\n`],
+    ['in quotes', `"${TOKEN}"\n`],
+    ['as the header has it', `Authorization: Bearer ${TOKEN}\n`],
+  ] as const) {
+    it(`is read ${how}`, () => {
+      writeFileSync(file, bytes);
+      expect(readToken(file)).to.equal(TOKEN);
+    });
+  }
+
+  for (const [why, text, rule] of [
+    ['nothing', '\n# none\n', 'it holds none'],
+    ['two tokens', `${TOKEN}\n${TOKEN}\n`, '2 lines hold something'],
+    ['words beside it', `${TOKEN} of bob\n`, 'a token is 1 to 256 of'],
+    ['an assignment', `TOKEN="${TOKEN}"\n`, 'a token is 1 to 256 of'],
+    ['letters that no header carries', `${TOKEN}ü\n`, 'a token is 1 to 256 of'],
+  ] as const) {
+    it(`is not taken from a file with ${why}, which is named, and its words are not`, () => {
+      writeFileSync(file, text);
+      expect(() => readToken(file))
+        .to.throw(`the token file '${file}' must hold one token and nothing else: ${rule}`)
+        .with.property('message')
+        .that.does.not.include(TOKEN);
+    });
+  }
+});

@@ -1,0 +1,76 @@
+import { expect } from 'chai';
+import type { RaftCore } from '../../../../src/raft/core.js';
+import { PendingReads } from '../../../../src/raft/driver/pending.js';
+import { Tally } from '../../../../src/raft/driver/stats.js';
+import { SeededRandom } from '../../seeded-random.js';
+import { VirtualClock } from '../../virtual-clock.js';
+
+/** More than may wait at once, in a few rounds. */
+const ROUNDS = 3;
+const OF_ONE_ROUND = 5_000;
+const TICKS = 10;
+
+describe('PendingReads', () => {
+  let reads: PendingReads;
+  let contexts: number[];
+  const core = (role: string, isLed = true) =>
+    ({
+      role,
+      readIndex: (context: number) => {
+        contexts.push(context);
+        return isLed;
+      },
+    }) as unknown as RaftCore;
+
+  beforeEach(() => {
+    reads = new PendingReads({ random: new SeededRandom(1), clock: new VirtualClock(), tally: new Tally({ heartbeatMs: 100 }) });
+    contexts = [];
+  });
+
+  const ENDS: Readonly<Record<string, () => void>> = {
+    'a leadership that was lost before they were asked': () => reads.rejectAll(),
+    'a leadership that was lost after they were asked': () => {
+      reads.ask(core('leader'), 0);
+      reads.rejectAll();
+    },
+    'a leadership that was lost before they were applied': () => {
+      reads.ask(core('leader'), 0);
+      reads.confirmed({ context: contexts.at(-1)!, index: 7 });
+      reads.rejectAll();
+    },
+    'answers that never came': () => {
+      reads.ask(core('leader'), 0);
+      reads.expire(TICKS, TICKS);
+    },
+    'nobody that leads': () => reads.ask(core('follower', false), 0),
+    'good answers': () => {
+      reads.ask(core('leader'), 0);
+      reads.confirmed({ context: contexts.at(-1)!, index: 7 });
+      reads.answer(7);
+    },
+  };
+  for (const [name, end] of Object.entries(ENDS)) {
+    it(`has room for the next one, however many ended by ${name}`, async () => {
+      for (let round = 0; round < ROUNDS; round += 1) {
+        const waiting = Array.from({ length: OF_ONE_ROUND }, (_, at) => reads.add({ mustLead: at % 2 === 0 }));
+        end();
+        const codes = new Set(
+          await Promise.all(
+            waiting.map((read) =>
+              read.then(
+                () => 'answered',
+                ({ code }: { code: string }) => code,
+              ),
+            ),
+          ),
+        );
+        expect([...codes]).to.deep.equal([name === 'good answers' ? 'answered' : 'NOT_LEADER']);
+      }
+      const last = reads.add({ mustLead: true });
+      reads.ask(core('leader'), 0);
+      reads.confirmed({ context: contexts.at(-1)!, index: 9 });
+      reads.answer(9);
+      expect(await last).to.equal(9);
+    });
+  }
+});

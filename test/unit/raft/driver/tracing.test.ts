@@ -1,0 +1,74 @@
+import { context, trace } from '@opentelemetry/api';
+import { AlwaysOnSampler, InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
+import { expect } from 'chai';
+import { ProposalSpans } from '../../../../src/raft/driver/tracing.js';
+import { bytesOf } from '../memory-storage.js';
+import { DriverStage } from './fixture.js';
+
+describe('ProposalSpans', () => {
+  const exporter = new InMemorySpanExporter();
+  before(() => {
+    new NodeTracerProvider({ sampler: new AlwaysOnSampler(), spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+  });
+  beforeEach(() => exporter.reset());
+  after(() => {
+    trace.disable();
+    context.disable();
+  });
+
+  /** Names of the spans below a proposal, with the follower that they are about. */
+  function seen(): string[] {
+    const proposal = exporter.getFinishedSpans().find(({ name }) => name === 'raft.propose');
+    return exporter
+      .getFinishedSpans()
+      .filter(({ parentSpanContext }) => proposal !== undefined && parentSpanContext?.spanId === proposal.spanContext().spanId)
+      .map(({ name, attributes }) => `${name} ${String(attributes['seqsvr.node_id'] ?? '')}`.trim())
+      .sort();
+  }
+
+  it('show the synced writes of all members, each follower from its append to its answer', async () => {
+    const stage = new DriverStage(3);
+    const leader = await stage.begin();
+    const [one, other] = stage.actors.filter((actor) => actor !== leader);
+    other?.storage.hold();
+    void leader.driver.propose(bytesOf('in no trace'));
+    await stage.clock.settle();
+    await trace.getTracer('test').startActiveSpan('work', async (span) => {
+      void leader.driver.propose(bytesOf('traced'));
+      span.end();
+    });
+    await stage.clock.settle();
+    // Committed by two; the third has it, but not on its disk.
+    expect(seen()).to.deep.equal([`raft.append ${one?.id}`, 'store.fsync']);
+    other?.storage.release();
+    await stage.clock.settle();
+    expect(seen()).to.deep.equal([`raft.append ${one?.id}`, `raft.append ${other?.id}`, 'store.fsync'].sort());
+  });
+
+  it('of appends end with the answer that has them, and as failed with one of a later term', async () => {
+    const spans = ProposalSpans.find() as ProposalSpans;
+    const commands = [1, 2, 3].map((index) => ({ index, term: 1, type: 'normal' as const, data: bytesOf(`c${index}`) }));
+    const answer = { type: 'appendReply', from: 2, to: 1, hintIndex: 0, hintTerm: 0 } as const;
+    await trace.getTracer('test').startActiveSpan('work', async () => {
+      let commit: () => void = () => undefined;
+      const committed = new Promise<void>((resolve) => (commit = resolve));
+      const results = commands.map(({ data }) => spans.follow(data, () => committed));
+      for (const entry of commands)
+        spans.sent({ type: 'append', from: 1, to: 2, term: 1, previousIndex: entry.index - 1, previousTerm: 1, commitIndex: 0, entries: [entry] });
+      spans.answered({ ...answer, term: 1, index: 0, rejected: true });
+      expect(ended()).to.deep.equal([]);
+      spans.answered({ ...answer, term: 1, index: 2, rejected: false });
+      expect(ended()).to.deep.equal(['', '']);
+      spans.answered({ ...answer, term: 2, index: 9, rejected: false });
+      expect(ended()).to.deep.equal(['', '', 'UNAVAILABLE']);
+      commit();
+      await Promise.all(results);
+    });
+  });
+
+  /** What the spans of appends that are over came to. */
+  function ended(): string[] {
+    const spans = exporter.getFinishedSpans().filter(({ name }) => name === 'raft.append');
+    return spans.map(({ status }) => status.message ?? '');
+  }
+});

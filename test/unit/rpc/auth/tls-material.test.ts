@@ -1,0 +1,96 @@
+import { X509Certificate } from 'node:crypto';
+import { expect } from 'chai';
+import { readCertificates, readPem, usableMaterial } from '../../../../src/rpc/auth/tls-material.js';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
+import { ca, leaf, strangers } from '../certificates.js';
+
+const [one, two] = [ca.cert, strangers.cert];
+const subjectsOf = (pem: string): string[] => readCertificates(pem).certificates.map(({ certificate }) => certificate.serialNumber);
+const indented = (pem: string, by: string): string => pem.replaceAll(/^(?=.)/gm, by);
+/** Where the second one begins. */
+const second = one.split('\n').length;
+const own = await leaf({ role: 'client', name: 'alice' });
+
+describe('a PEM text', () => {
+  /** As people save, copy and join it. */
+  const written: readonly [string, string][] = [
+    ['as it is made', one + two],
+    ['joined without a line end between them', one.trimEnd() + two],
+    ['indented', indented(one + two, '  ')],
+    ['indented with tabs', indented(one + two, '\t')],
+    ['with line ends of Windows', (one + two).replaceAll('\n', '\r\n')],
+    ['with byte-order marks, each file its own', `\uFEFF${one}\uFEFF${two}`],
+    ['with blanks at the ends of lines, and blank lines', (one + two).replaceAll('\n', '  \n\n')],
+    ['in one long line a block', (one + two).replaceAll(/(?<=[^-])\n(?=[^-])/g, '')],
+    ['with words between the blocks', `Root 1\n${one}\n# Root 2: the next one\n${two}that is all`],
+    ['with the old name of a certificate', one + two.replaceAll('CERTIFICATE', 'X509 CERTIFICATE')],
+  ];
+  for (const [how, pem] of written) {
+    it(`is read ${how}, into what OpenSSL reads`, () => {
+      expect(readCertificates(pem).problems).to.deep.equal([]);
+      expect(subjectsOf(pem)).to.deep.equal(subjectsOf(one + two));
+      for (const { text } of readCertificates(pem).certificates) expect(new X509Certificate(text).raw.length).to.be.above(100);
+    });
+  }
+
+  it('stays letter for letter what it was when nothing is odd', () => {
+    expect(readPem(one + own.key).blocks.map(({ text }) => text)).to.deep.equal([one, own.key]);
+  });
+
+  const wrong: readonly [string, string, number, string][] = [
+    [
+      'quoted by a mail program',
+      one + indented(two, '> '),
+      1,
+      `line ${second}: '-----BEGIN ...-----' and '-----END ...-----' must be there in pairs, each alone in its line`,
+    ],
+    ['in quotes', `"${one}"`, 0, 'line 1: '],
+    ['cut off', one + two.slice(0, 200), 1, `the block that begins in line ${second} has no end: is the file whole?`],
+    ['cut off before another one', one.slice(0, 200) + two, 0, 'line 4: '],
+    ['with a letter that is none', one + two.replace('MII', 'M*I'), 1, `line ${second + 1}: this is not base64`],
+    ['with a letter too few', one + two.replace('MII', 'MI'), 1, `the certificate that begins in line ${second} cannot be read: `],
+    ['empty', '', 0, 'there is no certificate in it (PEM)'],
+    ['of a key', own.key, 0, 'there is no certificate in it (PEM), but: PRIVATE KEY'],
+  ];
+  for (const [how, pem, count, problem] of wrong) {
+    it(`says what is wrong ${how}, and reads the rest`, () => {
+      const { certificates, problems } = readCertificates(pem);
+      expect(certificates.length, problems.join('\n')).to.equal(count);
+      expect(problems).to.have.length(1);
+      expect(problems[0]).to.satisfy((said: string) => said.startsWith(problem), problems[0]);
+    });
+  }
+
+  it('says nothing of what stands in a key', () => {
+    const broken = own.key.replace('MI', 'M*I');
+    const secret = own.key.split('\n')[1] ?? '';
+    expect(readPem(broken).problems.join()).to.equal('line 2: this is not base64');
+    expect(() => new TlsIdentity({ ca: one, cert: own.cert, key: broken }))
+      .to.throw('the key: line 2: this is not base64')
+      .with.property('message')
+      .that.does.not.include(secret.slice(8, 24));
+  });
+});
+
+describe('the files of one side of TLS', () => {
+  it('may have the chain in any order: the certificate of the key comes first, and behind each one the one that signed it', () => {
+    const { material } = usableMaterial({ ca: one, cert: one + own.cert, key: own.key });
+    expect(material.cert).to.equal(own.cert + one);
+    expect(usableMaterial({ ca: one, cert: own.cert + two + one, key: own.key }).material.cert).to.equal(own.cert + two + one);
+  });
+
+  it('may have a key among other blocks', () => {
+    const { material } = usableMaterial({ ca: one, cert: own.cert, key: `${own.cert}Bag Attributes: none\n${own.key}` });
+    expect(material.key).to.equal(own.key);
+  });
+
+  it('may say with empty texts that there is no certificate', () => {
+    expect(usableMaterial({ ca: one, cert: '', key: '' }).problems).to.deep.equal([]);
+    expect(new TlsIdentity({ ca: one, cert: '', key: '' }).problems).to.deep.equal([]);
+  });
+
+  it('never come to no roots at all, which Node takes for its own list of public ones', () => {
+    const { material, isBelieving, problems } = usableMaterial({ ca: `"${one}"` });
+    expect([material.ca, isBelieving, problems.length]).to.deep.equal([`"${one}"`, false, 1]);
+  });
+});

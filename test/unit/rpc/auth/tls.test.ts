@@ -1,0 +1,338 @@
+import { once } from 'node:events';
+import { connect as connectPlain } from 'node:net';
+import { connect, type ConnectionOptions } from 'node:tls';
+import { expect } from 'chai';
+import { systemClock } from '../../../../src/base/clock.js';
+import { systemRandom as random } from '../../../../src/base/random.js';
+import { type KeyedCertificate, makeCa } from '../../../../src/cli/cert/x509.js';
+import type { AuditEvent } from '../../../../src/rpc/auth/audit.js';
+import { Authenticator } from '../../../../src/rpc/auth/authenticator.js';
+import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
+import { AdminServiceService } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { FAREWELL_MS, LOOK_EVERY_MS, NOTICE_MS } from '../../../../src/rpc/server/connection-age.js';
+import { FAULTS_MAX } from '../../../../src/rpc/server/connection-limiter.js';
+import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+import { VirtualClock } from '../../virtual-clock.js';
+import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../certificates.js';
+import { errorOf } from '../fixture.js';
+
+const TOKEN = 'seqsvr-token-of-bob';
+const alloc = await leaf({ role: 'alloc', name: 'a1' });
+const client = await leaf({ role: 'client', name: 'alice' }, { isServer: false });
+
+describe('a gRPC port with TLS', () => {
+  const toEnd: (() => unknown)[] = [];
+  let refused: string[] = [];
+  let trail: AuditEvent[] = [];
+  /** Whose share each call for the route used up. */
+  let payers: (string | undefined)[] = [];
+  let identity: TlsIdentity;
+  /** What the server says: by default at once. */
+  let answered: object | Promise<object>;
+
+  beforeEach(() => {
+    answered = {};
+    refused = [];
+    trail = [];
+    payers = [];
+  });
+  afterEach(async () => {
+    for (const end of toEnd.splice(0).reverse()) await end();
+  });
+
+  async function serve({ own = alloc, isCertificateRequired = true, clock = systemClock } = {}): Promise<GrpcServer> {
+    identity = new TlsIdentity({ ca: ca.cert, ...own });
+    const handlers = new Handlers({ clock: systemClock, onBug: (error) => expect.fail(String(error)) });
+    const authenticator = new Authenticator((token) => (token === TOKEN ? { role: 'client', name: 'bob' } : undefined));
+    const server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      clock,
+      audit: (event) => trail.push(event),
+      security: { identity, authenticator, isCertificateRequired, onRefused: (why) => refused.push(why) },
+      services: [
+        { definition: RouteServiceService, implementation: { getRoute: handlers.unary((_request, { payer }) => (payers.push(payer), answered)) } },
+        { definition: AdminServiceService, implementation: { transferLeader: handlers.unary(() => ({})) } },
+      ],
+    });
+    toEnd.push(() => server.cut());
+    return server;
+  }
+
+  function dial(address: string, own: KeyedCertificate | undefined, options: { readonly roots?: string; readonly token?: string } = {}): GrpcChannel {
+    const material = { ca: options.roots ?? ca.cert, ...own };
+    const channel = new GrpcChannel({ address, clock: systemClock, security: { identity: new TlsIdentity(material), token: options.token } });
+    toEnd.push(() => channel.close());
+    return channel;
+  }
+
+  // A server gives a call up by its own clock, which some tests move by FAREWELL_MS.
+  const route = (channel: GrpcChannel) => channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 3 * FAREWELL_MS });
+  const transfer = (channel: GrpcChannel) => channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 2_000 });
+
+  it('answers who has a certificate of the root, by address and by name', async () => {
+    const { address } = await serve();
+    await route(dial(address, client));
+    await route(dial(address.replace('127.0.0.1', 'localhost'), client));
+    expect(refused).to.deep.equal([]);
+  });
+
+  it('denies a role what it may not do, and says so for certain', async () => {
+    const server = await serve();
+    const error = await errorOf(transfer(dial(server.address, client)));
+    expect([error.code, error.definite]).to.deep.equal(['PERMISSION_DENIED', true]);
+    expect(error.message).to.contain("client 'alice' may not call /seqsvr.v1.AdminService/TransferLeader");
+    expect(server.figures.calls.deniedCount).to.equal(1);
+    await transfer(dial(server.address, await leaf({ role: 'admin', name: 'carol' })));
+  });
+
+  for (const [why, making, word] of [
+    ['has expired', leaf({ role: 'client', name: 'x' }, { validity: yesterday }), 'CERT_HAS_EXPIRED'],
+    [
+      'does not count yet',
+      leaf({ role: 'client', name: 'x' }, { validity: { fromMs: nowMs + DAY_MS, toMs: nowMs + 2 * DAY_MS } }),
+      'CERT_NOT_YET_VALID',
+    ],
+    ['is of another root of the same name', leaf({ role: 'admin', name: 'x' }, { by: strangers }), /UNABLE_TO|SIGNATURE/],
+    ['is none', undefined, 'NO_CERTIFICATE'],
+  ] as const) {
+    it(`cuts a caller whose certificate ${why}`, async () => {
+      const { address } = await serve();
+      const error = await errorOf(route(dial(address, await making)));
+      expect(error.code).to.equal('UNAVAILABLE');
+      expect(refused[0]).to.match(new RegExp(word));
+    });
+  }
+
+  it('cuts a certificate that is not good also where none is needed', async () => {
+    const { address } = await serve({ isCertificateRequired: false });
+    const bad = await leaf({ role: 'client', name: 'x' }, { by: strangers });
+    expect((await errorOf(route(dial(address, bad, { token: TOKEN })))).code).to.equal('UNAVAILABLE');
+  });
+
+  it('knows a caller without a certificate by a token, and nobody else', async () => {
+    const { address } = await serve({ isCertificateRequired: false });
+    await route(dial(address, undefined, { token: TOKEN }));
+    expect((await errorOf(transfer(dial(address, undefined, { token: TOKEN })))).code).to.equal('PERMISSION_DENIED');
+    for (const token of ['seqsvr-token-of-bo', undefined]) {
+      expect((await errorOf(route(dial(address, undefined, token === undefined ? {} : { token })))).code).to.equal('UNAUTHENTICATED');
+    }
+  });
+
+  it('does not know who has a good certificate without a role', async () => {
+    const { address } = await serve();
+    const nobody = await leaf({ role: 'root' as 'admin', name: 'x' });
+    expect((await errorOf(route(dial(address, nobody)))).code).to.equal('UNAUTHENTICATED');
+  });
+
+  for (const [why, making] of [
+    ['has expired', leaf({ role: 'alloc', name: 'a1' }, { validity: yesterday })],
+    ['is of another root', leaf({ role: 'alloc', name: 'a1' }, { by: strangers })],
+    ['is for another host', leaf({ role: 'alloc', name: 'a1' }, { hosts: ['127.0.0.2', 'other.example'] })],
+    ['is one of a client', leaf({ role: 'client', name: 'alice' }, { isServer: false })],
+  ] as const) {
+    it(`is not believed by a caller when its certificate ${why}`, async () => {
+      const { address } = await serve({ own: await making });
+      expect((await errorOf(route(dial(address, client)))).code).to.equal('UNAVAILABLE');
+    });
+  }
+
+  it('speaks TLS 1.2 and 1.3, nothing older, and HTTP/2 only', async () => {
+    const { address } = await serve();
+    const handshake = async (options: ConnectionOptions): Promise<string | null> => {
+      const socket = connect({ port: Number(address.split(':')[1]), host: '127.0.0.1', ca: ca.cert, ...client, ALPNProtocols: ['h2'], ...options });
+      toEnd.push(() => socket.destroy());
+      await once(socket, 'secureConnect');
+      return socket.getProtocol();
+    };
+    expect(await handshake({})).to.equal('TLSv1.3');
+    expect(await handshake({ maxVersion: 'TLSv1.2' })).to.equal('TLSv1.2');
+    // Security level 0, for OpenSSL itself would not speak it otherwise, and the server were not asked.
+    const old = { minVersion: 'TLSv1.1', maxVersion: 'TLSv1.1', ciphers: 'DEFAULT@SECLEVEL=0' } as const;
+    expect(await handshake(old).catch((error: unknown) => String(error))).to.match(/alert protocol version|ECONNRESET/i);
+    expect(await handshake({ ALPNProtocols: ['http/1.1'] }).catch((error: unknown) => String(error))).to.match(/no application protocol|ECONNRESET/i);
+  });
+
+  it('cuts who speaks plain HTTP/2', async () => {
+    const server = await serve();
+    const socket = connectPlain(Number(server.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);
+    socket.write('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
+    await once(socket.resume(), 'close');
+    expect(server.figures.connections.strangerCount).to.equal(1);
+  });
+
+  it('shows a certificate that was replaced to connections that begin later, and believes the new roots', async () => {
+    const { address } = await serve();
+    const newRoot = await makeCa({ name: 'new root', validity: today, random });
+    const newClient = await leaf({ role: 'client', name: 'alice' }, { by: newRoot, isServer: false });
+    identity.replace({ ca: newRoot.cert, ...(await leaf({ role: 'alloc', name: 'a1' }, { by: newRoot })) });
+    await route(dial(address, newClient, { roots: newRoot.cert }));
+    expect((await errorOf(route(dial(address, client)))).code).to.equal('UNAVAILABLE');
+    expect((await errorOf(route(dial(address, client, { roots: newRoot.cert })))).code).to.equal('UNAVAILABLE');
+  });
+
+  for (const [how, joined] of [
+    ['one after the other', (one: string, other: string) => one + other],
+    ['joined without a line end between them', (one: string, other: string) => one.trimEnd() + other.trimEnd()],
+    ['indented, with line ends of Windows', (one: string, other: string) => (one + other).replaceAll(/^(?=.)/gm, '    ').replaceAll('\n', '\r\n')],
+  ] as const) {
+    it(`lets callers of two roots in while they are exchanged, when these are ${how}`, async () => {
+      const { address } = await serve();
+      const newRoot = await makeCa({ name: 'new root', validity: today, random });
+      const newClient = await leaf({ role: 'client', name: 'alice' }, { by: newRoot, isServer: false });
+      identity.replace({ ca: joined(ca.cert, newRoot.cert), ...alloc });
+      for (const own of [client, newClient]) await route(dial(address, own));
+    });
+  }
+
+  it('keeps its roots when only some of the new ones can be read', async () => {
+    const { address } = await serve();
+    const newRoot = await makeCa({ name: 'new root', validity: today, random });
+    const half = newRoot.cert + ca.cert.replaceAll(/^(?=.)/gm, '> ');
+    expect(() => identity.replace({ ca: half, ...alloc })).to.throw('must be there in pairs');
+    await route(dial(address, client));
+  });
+
+  describe('ends a connection, and has it opened anew,', () => {
+    let clock: VirtualClock;
+    let server: GrpcServer;
+    const open = () => server.figures.connections.openCount;
+    const until = async (isSo: () => boolean): Promise<void> => {
+      for (let looks = 0; !isSo(); looks += 1) {
+        expect(looks).to.be.lessThan(1_000);
+        await new Promise((resolve) => setTimeout(resolve, 2));
+      }
+    };
+
+    beforeEach(async () => {
+      clock = new VirtualClock();
+      clock.jumpWall(nowMs - clock.wallMs());
+    });
+
+    // Before its age ends it.
+    const HALF_DAY_MS = DAY_MS / 2;
+    for (const [whose, ownHalves, callersHalves] of [
+      ['its caller', 3, 1],
+      ['the server', 1, 3],
+    ] as const) {
+      it(`when the certificate of ${whose} has expired`, async () => {
+        const lasting = (halves: number) => ({ validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + halves * HALF_DAY_MS } });
+        server = await serve({ clock, own: await leaf({ role: 'alloc', name: 'a1' }, lasting(ownHalves)) });
+        const channel = dial(server.address, await leaf({ role: 'client', name: 'x' }, lasting(callersHalves)));
+        await route(channel);
+        clock.advance(HALF_DAY_MS - 1_000);
+        await route(channel);
+        expect([open(), server.figures.connections.expiredCount]).to.deep.equal([1, 0]);
+        clock.advance(LOOK_EVERY_MS + 1_000);
+        expect(server.figures.connections.expiredCount).to.equal(1);
+        await until(() => open() === 0);
+        await route(channel);
+        expect(open()).to.equal(1);
+      });
+    }
+
+    it('when a root is taken away, and not when one is added', async () => {
+      server = await serve({ clock });
+      await route(dial(server.address, client));
+      identity.replace({ ca: strangers.cert + ca.cert, ...alloc });
+      expect(server.figures.connections.expiredCount).to.equal(0);
+      identity.replace({ ca: strangers.cert, ...alloc });
+      expect(server.figures.connections.expiredCount).to.equal(1);
+      clock.advance(NOTICE_MS);
+      await until(() => open() === 0);
+    });
+
+    it('once what is under way has been answered, but waits for it no longer than it must', async () => {
+      server = await serve({ clock });
+      const answers: ((answer: object) => void)[] = [];
+      const ask = async (): Promise<Promise<unknown>[]> => {
+        answered = new Promise((resolve) => answers.push(resolve));
+        const asked = route(dial(server.address, client));
+        await until(() => server.figures.calls.openCount === 1);
+        return [asked];
+      };
+      const [patient] = await ask();
+      identity.replace({ ca: strangers.cert, ...alloc });
+      clock.advance(FAREWELL_MS - 1);
+      answers[0]?.({});
+      await patient;
+      await until(() => open() === 0);
+      identity.replace({ ca: ca.cert + strangers.cert, ...alloc });
+      const [late] = await ask();
+      identity.replace({ ca: ca.cert, ...alloc });
+      clock.advance(FAREWELL_MS);
+      expect((await errorOf(late ?? Promise.resolve())).code).to.equal('UNAVAILABLE');
+    });
+
+    it('and leaves no timer behind when it is closed', async () => {
+      server = await serve({ clock });
+      server.cut();
+      expect(clock.timerCount).to.equal(0);
+    });
+  });
+
+  it('forgets a connection once it is closed, whichever side closed it, so that others have its place', async () => {
+    const server = await serve();
+    const good = dial(server.address, client);
+    await route(good);
+    expect(server.figures.connections.openCount).to.equal(1);
+    good.close();
+    await errorOf(route(dial(server.address, undefined)));
+    while (server.figures.connections.openCount > 0) await new Promise((resolve) => setTimeout(resolve, 5));
+  });
+
+  it('does not hold it against a connection that its caller asks for what they may not do', async () => {
+    const { address } = await serve();
+    const channel = dial(address, client);
+    for (let asked = 0; asked < FAULTS_MAX + 10; asked++) expect((await errorOf(transfer(channel))).code).to.equal('PERMISSION_DENIED');
+    await route(channel);
+  });
+
+  it('tells the audit trail of every change: who, from where, what, and what came of it, denied ones included', async () => {
+    const { address } = await serve({ isCertificateRequired: false });
+    const ask = (channel: GrpcChannel, name: string) => channel.call(AdminServiceService.transferLeader, { name }, { timeoutMs: 2_000 });
+    await ask(dial(address, await leaf({ role: 'admin', name: 'carol' })), 's2');
+    await errorOf(ask(dial(address, client), 's3'));
+    await errorOf(ask(dial(address, undefined), 's4'));
+    await route(dial(address, client));
+    expect(trail.map(({ who, role, method, outcome }) => [who, role, method, outcome])).to.deep.equal([
+      ['carol', 'admin', '/seqsvr.v1.AdminService/TransferLeader', 'OK'],
+      ['alice', 'client', '/seqsvr.v1.AdminService/TransferLeader', 'PERMISSION_DENIED'],
+      ['unknown', '', '/seqsvr.v1.AdminService/TransferLeader', 'UNAUTHENTICATED'],
+    ]);
+    expect(trail[0]?.arguments).to.equal('{"name":"s2"}');
+    expect(trail[0]?.from).to.match(/^127\.0\.0\.1:\d+$/);
+    expect(trail[1]?.details).to.contain("client 'alice' may not call");
+  });
+
+  it('knows whose share a call uses up: by certificate, by token, and of a node nobody’s when its callers were counted', async () => {
+    const { address } = await serve({ isCertificateRequired: false });
+    await route(dial(address, client));
+    await route(dial(address, undefined, { token: TOKEN }));
+    for (const own of [alloc, client]) {
+      const security = { identity: new TlsIdentity({ ca: ca.cert, ...own }) };
+      const channel = new GrpcChannel({ address, clock: systemClock, security, isCounted: true });
+      toEnd.push(() => channel.close());
+      await route(channel);
+    }
+    expect(payers).to.deep.equal(["client 'alice'", "client 'bob'", undefined, "client 'alice'"]);
+  });
+
+  it('keeps what it has when the new certificate is none', async () => {
+    const { address } = await serve();
+    expect(() => identity.replace({ ca: ca.cert, cert: alloc.cert, key: client.key })).to.throw('must be PEM and belong together');
+    expect(() => identity.replace({ ca: 'x', ...alloc })).to.throw('the roots hold no certificate');
+    await route(dial(address, client));
+  });
+
+  it('is dialled anew with a certificate that a caller has replaced, while old calls end where they began', async () => {
+    const { address } = await serve();
+    const own = new TlsIdentity({ ca: ca.cert, ...client });
+    const channel = new GrpcChannel({ address, clock: systemClock, security: { identity: own } });
+    toEnd.push(() => channel.close());
+    expect((await errorOf(transfer(channel))).code).to.equal('PERMISSION_DENIED');
+    own.replace({ ca: ca.cert, ...(await leaf({ role: 'admin', name: 'carol' })) });
+    await transfer(channel);
+  });
+});

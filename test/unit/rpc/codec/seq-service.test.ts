@@ -1,0 +1,38 @@
+import { expect } from 'chai';
+import { bringingTables } from '../../../../src/rpc/codec/seq-service.js';
+import type { RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
+import { GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+
+describe('table codec', () => {
+  const TABLE: RoutingTable = {
+    version: { generation: 1n, value: 7n },
+    geometry: undefined,
+    allocs: [{ id: 'a', address: 'a:1', zone: '' }],
+    stores: [],
+    clusterId: '',
+    formerClusterIds: [],
+    runs: Array.from({ length: 300 }, (_, at) => ({ sectionCount: 1, alloc: at % 2, epoch: BigInt(at) })),
+  };
+  const call = bringingTables(RouteServiceService.getRoute, 1);
+  const sent = (response: GetRouteResponse) => GetRouteResponse.decode(call.responseSerialize(response));
+
+  it('says what the generated code says, with a table and without', () => {
+    for (const routing of [TABLE, undefined]) {
+      const response = { routing, routingDelta: undefined, sets: { version: 3n, home: 'a', sets: [] } };
+      expect(sent(response)).to.deep.equal(response);
+    }
+  });
+
+  it('encodes a table once, however many ask for it', () => {
+    let readCount = 0;
+    const { runs, ...rest } = TABLE;
+    const watched = Object.defineProperty({ ...rest, runs }, 'runs', {
+      get: () => {
+        readCount += 1;
+        return runs;
+      },
+    });
+    for (let asked = 0; asked < 5; asked++) expect(sent({ routing: watched, routingDelta: undefined, sets: undefined }).routing).to.deep.equal(TABLE);
+    expect(readCount).to.equal(1);
+  });
+});

@@ -1,0 +1,64 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { Server, type ServerOptions } from '@grpc/grpc-js';
+import { expect } from 'chai';
+import { areInternalsOf, GRPC_TESTED, hasInternals } from '../../../../src/rpc/server/grpc-internals.js';
+import { projectRoot } from '../../../project-root.js';
+
+/** A grpc-js that is not the tested one in one thing: `change` makes it so, in a server that was just made. */
+const changed = (change: (server: Record<string, unknown>) => void) => (options: ServerOptions) => {
+  const server = new Server(options);
+  change(server as unknown as Record<string, unknown>);
+  return server;
+};
+/** Its calls are changed, before anybody sees them. */
+const withCalls = (change: (call: Record<string, unknown>) => void) => (options: ServerOptions) => {
+  const [look] = options.interceptors ?? [];
+  if (look === undefined) throw new Error('nobody looks at the calls');
+  return new Server({
+    ...options,
+    interceptors: [
+      (method, call) => {
+        change(call as unknown as Record<string, unknown>);
+        return look(method, call);
+      },
+    ],
+  });
+};
+const moved = (name: string) => (owner: Record<string, unknown>) => {
+  owner[`${name}Elsewhere`] = owner[name];
+  delete owner[name];
+};
+
+describe('the internals of grpc-js', () => {
+  it('are all there in the tested version, which is the one that package.json asks for and the lockfile has', () => {
+    expect(hasInternals()).to.equal(true);
+    const asked = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8')) as { dependencies: Record<string, string> };
+    const installed = JSON.parse(readFileSync(join(projectRoot, 'node_modules/@grpc/grpc-js/package.json'), 'utf8')) as { version: string };
+    expect([asked.dependencies['@grpc/grpc-js'], installed.version]).to.deep.equal([GRPC_TESTED, GRPC_TESTED]);
+  });
+
+  for (const [what, make] of Object.entries({
+    'the HTTP/2 servers are a list': changed((server) => {
+      server['http2Servers'] = Object.assign([], { set: () => undefined, keys: () => [], get: () => undefined });
+    }),
+    'streams are not counted by that name': changed((server) => {
+      const count = server['onStreamOpened'];
+      server['onStreamOpened'] = undefined;
+      server['countStream'] = count;
+    }),
+    'streams are counted, and by somebody else': changed((server) => {
+      Object.defineProperty(server, 'onStreamOpened', { get: () => () => undefined, set: () => {} });
+    }),
+    'the encoding of a call is elsewhere': withCalls(moved('incomingEncoding')),
+    'the reader of its messages is elsewhere': withCalls(moved('decoder')),
+    'the reader of its messages cannot be exchanged': withCalls((call) => {
+      const own = call['decoder'];
+      Object.defineProperty(call, 'decoder', { get: () => own, set: () => {} });
+    }),
+  })) {
+    it(`are not used at all when ${what}`, () => {
+      expect(areInternalsOf(make)).to.equal(false);
+    });
+  }
+});

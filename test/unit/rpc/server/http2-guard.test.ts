@@ -1,0 +1,81 @@
+import { EventEmitter } from 'node:events';
+import { constants, type Http2Server } from 'node:http2';
+import { expect } from 'chai';
+import { FairQueue } from '../../../../src/base/scheduler.js';
+import { CALLS_TURN_MS, CALLS_WAITING_MAX, keepFromGrpc } from '../../../../src/rpc/server/http2-guard.js';
+import { VirtualClock } from '../../virtual-clock.js';
+
+/** As Node tells of a call. */
+class FakeCall extends EventEmitter {
+  closed = false;
+  readonly destroyed = false;
+  code: number | undefined;
+  readonly session: { readonly socket: { readonly remoteAddress: string; readonly remotePort: number } };
+
+  constructor(remoteAddress = '10.0.0.1') {
+    super();
+    this.session = { socket: { remoteAddress, remotePort: 7 } };
+  }
+
+  close(code: number): void {
+    this.closed = true;
+    this.code = code;
+  }
+}
+
+describe('calls on their way to grpc-js', () => {
+  /** What it takes to begin one, in ms. */
+  const BEGIN_MS = 0.9;
+  let clock: VirtualClock;
+  let server: EventEmitter;
+  let begun: FakeCall[];
+  let takenBack: unknown[];
+
+  beforeEach(() => {
+    clock = new VirtualClock();
+    server = new EventEmitter();
+    begun = [];
+    takenBack = [];
+    server.on('stream', (call: FakeCall) => {
+      begun.push(call);
+      clock.stall(BEGIN_MS);
+    });
+    const turns = new FairQueue(clock, { msPerTurn: CALLS_TURN_MS });
+    keepFromGrpc(server as Http2Server, { clock, turns, takes: () => false, onTakenBack: (end) => takenBack.push(end) });
+  });
+
+  const come = (count: number, address?: string): FakeCall[] =>
+    Array.from({ length: count }, () => {
+      const call = new FakeCall(address);
+      server.emit('stream', call, {});
+      return call;
+    });
+
+  it('begin a few at a time, and of each address in turn', () => {
+    const many = come(100);
+    const [other] = come(1, '10.0.0.2');
+    expect(begun).to.deep.equal(many.slice(0, 3));
+    let ofFirstTurn = 0;
+    clock.defer(() => (ofFirstTurn = begun.length));
+    clock.flushDeferred();
+    expect(ofFirstTurn).to.be.within(4, 6);
+    expect(begun.indexOf(other!)).to.be.below(6);
+    expect(begun).to.have.length(101);
+  });
+
+  it('are not begun when they were taken back while they waited, and their connection is blamed', () => {
+    const [, , , waiting] = come(4);
+    waiting!.emit('error', new Error('reset'));
+    waiting!.closed = true;
+    clock.flushDeferred();
+    expect(begun).to.have.length(3);
+    expect(takenBack).to.deep.equal([{ remoteAddress: '10.0.0.1', remotePort: 7 }]);
+  });
+
+  it('are refused unbegun when too many wait, so that a client may send them again', () => {
+    const calls = come(3 + CALLS_WAITING_MAX + 2);
+    expect(calls.filter(({ code }) => code === constants.NGHTTP2_REFUSED_STREAM)).to.deep.equal(calls.slice(-2));
+    clock.flushDeferred();
+    expect(begun).to.have.length(3 + CALLS_WAITING_MAX);
+  });
+});

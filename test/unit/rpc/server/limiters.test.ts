@@ -1,0 +1,363 @@
+import { once } from 'node:events';
+import { type ClientHttp2Session, type ClientHttp2Stream, connect as connectHttp2, constants } from 'node:http2';
+import { connect, type Socket } from 'node:net';
+import { gzipSync } from 'node:zlib';
+import { expect } from 'chai';
+import { systemClock } from '../../../../src/base/clock.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
+import { type GetRouteRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
+import { AGE_MAX_MS, LOOK_EVERY_MS, NOTICE_MS } from '../../../../src/rpc/server/connection-age.js';
+import {
+  BUSY_CONNECTIONS_OF_ONE_MAX,
+  CALLS_OF_LATER_MAX,
+  FAULTS_FORGOTTEN_PER_SECOND,
+  FAULTS_MAX,
+  SILENCE_MAX_MS,
+} from '../../../../src/rpc/server/connection-limiter.js';
+import { HEADER_FIELDS_MAX, IDLE_FRAMES_PER_TURN_MAX } from '../../../../src/rpc/server/http2-guard.js';
+import { HEADERS_MAX_BYTES } from '../../../../src/rpc/server/http2-layer.js';
+import { INTAKE_BYTES_MAX } from '../../../../src/rpc/server/message-reader.js';
+import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+import { callHeaders, FLAGS, frame, headerFrames, PREFACE as PREFACE_BYTES, TYPES } from '../../../security/raw-http2.js';
+import { VirtualClock } from '../../virtual-clock.js';
+
+const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
+const RESOURCE_EXHAUSTED = '8';
+/** How a client begins. */
+const GREETING = Buffer.concat([PREFACE_BYTES, frame({ type: TYPES.settings })]);
+const UNIMPLEMENTED = '12';
+
+describe('gates of a gRPC server', () => {
+  let clock: VirtualClock;
+  let server: GrpcServer;
+  let port: number;
+  const sockets: Socket[] = [];
+  const sessions: ClientHttp2Session[] = [];
+
+  beforeEach(async () => {
+    clock = new VirtualClock();
+    const handlers = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) });
+    const implementation = {
+      getRoute: handlers.unary(({ setsVersion }: GetRouteRequest) => {
+        if (setsVersion === 666n) throw new SeqError('INVALID_ARGUMENT', 'a version that is none');
+        return {};
+      }),
+    };
+    server = await GrpcServer.start({ address: '127.0.0.1:0', services: [{ definition: RouteServiceService, implementation }], clock });
+    port = Number(server.address.split(':')[1]);
+  });
+
+  afterEach(() => {
+    for (const socket of sockets.splice(0)) socket.destroy();
+    for (const session of sessions.splice(0)) session.destroy();
+    server.cut();
+  });
+
+  /** An open connection that says `text`. */
+  async function dial(text = ''): Promise<Socket> {
+    const socket = connect(port, '127.0.0.1');
+    sockets.push(socket.on('error', () => undefined));
+    await once(socket, 'connect');
+    if (text !== '') socket.write(text);
+    return socket.resume();
+  }
+
+  /** A call whose headers are sent and whose request is not. */
+  function halfCall(session: ClientHttp2Session): ClientHttp2Stream {
+    const path = '/seqsvr.v1.RouteService/GetRoute';
+    const headers = { ':method': 'POST', ':path': path, 'content-type': 'application/grpc', te: 'trailers' };
+    return session.request(headers, { endStream: false }).on('error', () => undefined);
+  }
+
+  async function http2(): Promise<ClientHttp2Session> {
+    const session = connectHttp2(`http://127.0.0.1:${port}`).on('error', () => undefined);
+    sessions.push(session);
+    await once(session, 'connect');
+    return session;
+  }
+
+  /** Resolves once the other side has cut it, with a reset or without. */
+  const cut = (socket: Socket): Promise<void> => new Promise((resolve) => socket.once('close', () => resolve()));
+  const until = async (condition: () => boolean): Promise<void> => {
+    while (!condition()) await new Promise((resolve) => setTimeout(resolve, 1));
+  };
+  const connections = () => server.figures.connections;
+
+  it('cuts a connection that says nothing for too long, and one that says half of a preface', async () => {
+    const silent = await dial();
+    const half = await dial(PREFACE.slice(0, 10));
+    await until(() => connections().openCount === 2);
+    clock.advance(SILENCE_MAX_MS - 1);
+    expect(connections()).to.include({ openCount: 2, silentCount: 0 });
+    const ends = [cut(silent), cut(half)];
+    clock.advance(1);
+    await Promise.all(ends);
+    await until(() => connections().openCount === 0);
+    expect(connections().silentCount).to.equal(2);
+  });
+
+  it('cuts at once what speaks something else', async () => {
+    await cut(await dial('EHLO example.com\r\n'));
+    expect(connections()).to.include({ strangerCount: 1, silentCount: 0 });
+  });
+
+  it('tells who speaks HTTP/1.1 that this is another port, and cuts it', async () => {
+    for (const says of ['GET /v1/uids/42 HTTP/1.1\r\n\r\n', 'POST /v1/uids/42:next HTTP/1.0\r\n\r\n']) {
+      const socket = await dial();
+      let heard = '';
+      socket.on('data', (chunk: Buffer) => (heard += chunk.toString()));
+      const end = cut(socket);
+      socket.write(says);
+      await end;
+      expect(heard)
+        .to.match(/^HTTP\/1\.1 400 /)
+        .and.to.include('this port speaks gRPC');
+    }
+    expect(connections()).to.include({ strangerCount: 2, silentCount: 0 });
+  });
+
+  it('lets a preface through that comes in pieces, and serves calls after it', async () => {
+    const socket = await dial(PREFACE.slice(0, 3));
+    await until(() => connections().openCount === 1);
+    const answered = once(socket, 'data');
+    socket.write(PREFACE.slice(3));
+    // An empty SETTINGS frame; the server answers with its own.
+    socket.write(Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]));
+    await answered;
+    clock.advance(SILENCE_MAX_MS);
+    expect(connections()).to.include({ openCount: 1, silentCount: 0 });
+    const channel = new GrpcChannel({ address: server.address, clock: systemClock });
+    await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
+    channel.close();
+  });
+
+  it('lets the later ones of many connections of one address have fewer calls at once', async () => {
+    const limits: (number | undefined)[] = [];
+    for (let count = 0; count <= BUSY_CONNECTIONS_OF_ONE_MAX; count++) {
+      const session = await http2();
+      const [settings] = (await once(session, 'remoteSettings')) as [{ readonly maxConcurrentStreams?: number }];
+      limits.push(settings.maxConcurrentStreams);
+      if (count < BUSY_CONNECTIONS_OF_ONE_MAX) continue;
+      await until(() => session.remoteSettings.maxConcurrentStreams === CALLS_OF_LATER_MAX);
+    }
+    expect(limits.slice(0, -1)).to.deep.equal(limits.slice(0, -1).fill(100));
+  });
+
+  it('tells a connection to go after a day at most, and long before that none', async () => {
+    const session = await http2();
+    const goaway = once(session, 'goaway');
+    const call = halfCall(session).resume();
+    call.end(Buffer.alloc(5));
+    await once(call, 'end');
+    clock.advance(0.9 * AGE_MAX_MS - LOOK_EVERY_MS);
+    expect(connections()).to.include({ openCount: 1, expiredCount: 0 });
+    clock.advance(0.1 * AGE_MAX_MS + LOOK_EVERY_MS);
+    expect(connections().expiredCount).to.equal(1);
+    await goaway;
+    clock.advance(NOTICE_MS);
+    await until(() => connections().openCount === 0);
+  });
+
+  it('ends a call whose request does not come, with a status, and forgets it', async () => {
+    const stream = halfCall(await http2());
+    await until(() => server.figures.calls.openCount === 1);
+    const answer = once(stream, 'response') as Promise<[Record<string, string>]>;
+    clock.advance(REQUEST_MAX_MS - 1);
+    expect(server.figures.calls.unfinishedCount).to.equal(0);
+    clock.advance(2_000);
+    const [headers] = await answer;
+    expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
+    expect(decodeURI(headers['grpc-message'] ?? '')).to.equal(`the request did not come within ${REQUEST_MAX_MS} ms`);
+    await until(() => server.figures.calls.openCount === 0);
+    expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[Number(RESOURCE_EXHAUSTED), 1]], tookMs: REQUEST_MAX_MS });
+  });
+
+  it('ends the oldest of too many calls without a request, and serves others meanwhile', async () => {
+    const one = await http2();
+    // One connection has room for fewer.
+    const others = [await http2(), await http2(), await http2()];
+    const oldest = halfCall(one);
+    await until(() => server.figures.calls.openCount === 1);
+    const answer = once(oldest, 'response') as Promise<[Record<string, string>]>;
+    for (let count = 0; count < UNFINISHED_MAX; count += 1) for (const other of others.slice(count % 3, (count % 3) + 1)) halfCall(other);
+    const [headers] = await answer;
+    expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
+    expect(server.figures.calls).to.include({ openCount: UNFINISHED_MAX, unfinishedCount: 1 });
+    const channel = new GrpcChannel({ address: server.address, clock: systemClock });
+    await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
+    channel.close();
+  });
+
+  for (const [what, missing] of Object.entries({ 'are not whole': 1, 'are whole, on streams without an end,': 0 })) {
+    it(`ends the request that came first when those that ${what} hold too much, and goes on`, async () => {
+      // Node's own client sends no more than one of them on a connection.
+      const part = Buffer.alloc(4 * 1024 * 1024 - 1);
+      part.writeUInt32BE(part.length - 5 + missing, 1);
+      const first = halfCall(await http2());
+      const answer = statusOf(first);
+      first.write(part);
+      for (let heldBytes = part.length; heldBytes <= INTAKE_BYTES_MAX; heldBytes += part.length) halfCall(await http2()).write(part);
+      expect(await answer).to.equal(RESOURCE_EXHAUSTED);
+      const channel = new GrpcChannel({ address: server.address, clock: systemClock });
+      await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
+      channel.close();
+    });
+  }
+
+  /** What a call is answered with, by a server that never saw its request whole or did not want it. */
+  async function statusOf(stream: ClientHttp2Stream): Promise<string | undefined> {
+    const [headers] = (await once(stream, 'response')) as [Record<string, string>];
+    return headers['grpc-status'];
+  }
+
+  it('refuses a request that is compressed, without looking into it', async () => {
+    const session = await http2();
+    const stream = session
+      .request({
+        ':method': 'POST',
+        ':path': '/seqsvr.v1.RouteService/GetRoute',
+        'content-type': 'application/grpc',
+        te: 'trailers',
+        'grpc-encoding': 'gzip',
+      })
+      .on('error', () => undefined);
+    stream.end(Buffer.concat([Buffer.from([1, 0, 0, 0, 20]), gzipSync(Buffer.alloc(1))]));
+    const [headers] = (await once(stream, 'response')) as [Record<string, string>];
+    expect(headers).to.include({ 'grpc-status': UNIMPLEMENTED, 'grpc-accept-encoding': 'identity' });
+    expect(server.figures.calls.compressedCount).to.equal(1);
+  });
+
+  it('takes no more headers than a call has use for', async () => {
+    const session = await http2();
+    if (session.remoteSettings.maxHeaderListSize !== HEADERS_MAX_BYTES) await once(session, 'remoteSettings');
+    expect(session.remoteSettings.maxHeaderListSize).to.equal(HEADERS_MAX_BYTES);
+    // By hand, for node's own client keeps to what the server says.
+    const socket = await dial();
+    const greeted = once(socket, 'data');
+    socket.write(GREETING);
+    await greeted;
+    // The bound holds once it is acknowledged; who does not do that is bounded by what a server forgives.
+    const acknowledged = frame({ type: TYPES.settings, flags: FLAGS.acknowledge });
+    const callWith = (fillerBytes: number, stream: number): Buffer =>
+      headerFrames(callHeaders('/seqsvr.v1.RouteService/GetRoute', [['x-filler', 'x'.repeat(fillerBytes)]]), stream);
+    socket.write(Buffer.concat([acknowledged, callWith(HEADERS_MAX_BYTES, 1), callWith(HEADERS_MAX_BYTES / 2, 3)]));
+    await until(() => server.figures.calls.openCount > 0);
+    expect(server.figures.calls.openCount).to.equal(1);
+  });
+
+  it('takes no call with more header fields than any has use for, from who does not acknowledge the bound either', async () => {
+    const socket = await dial();
+    const callWith = (fieldCount: number, stream: number): Buffer => {
+      const more = Array.from({ length: fieldCount }, (_, at) => [`x-more-${at}`, 'm'] as const);
+      return headerFrames(callHeaders('/seqsvr.v1.RouteService/GetRoute', more), stream);
+    };
+    socket.write(Buffer.concat([GREETING, callWith(HEADER_FIELDS_MAX, 1), callWith(HEADER_FIELDS_MAX / 2, 3)]));
+    await until(() => server.figures.calls.openCount > 0);
+    expect(server.figures.calls.openCount).to.equal(1);
+  });
+
+  it('keeps an address out for a while whose connections break HTTP/2 itself', async () => {
+    // Headers without an end (CVE-2024-27316).
+    const flood = Array.from({ length: 300 }, (_, at) => [`x-more-${at}`, 'm'.repeat(1_000)] as const);
+    const nonsense = headerFrames(callHeaders('/', flood), 1);
+    for (let count = 0; connections().faultyCount === 0; count += 1) {
+      expect(count).to.be.below(FAULTS_MAX);
+      const socket = await dial();
+      const end = cut(socket);
+      socket.write(Buffer.concat([GREETING, nonsense]));
+      await end;
+    }
+    clock.advance((FAULTS_MAX / FAULTS_FORGOTTEN_PER_SECOND) * 1_000);
+    await http2();
+  });
+
+  it('cuts a connection that sends more PING frames in one turn than anybody has use for, and keeps its address out for a while', async () => {
+    const pings = (count: number): Buffer =>
+      Buffer.concat(Array.from({ length: count }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) })));
+    const honest = await dial();
+    honest.write(Buffer.concat([GREETING, pings(IDLE_FRAMES_PER_TURN_MAX / 2)]));
+    await once(honest, 'data');
+    const end = cut(honest);
+    honest.write(pings(IDLE_FRAMES_PER_TURN_MAX + 1));
+    await end;
+    expect(connections().faultyCount).to.equal(1);
+    await cut(await dial());
+    expect(connections().faultyCount).to.equal(2);
+    clock.advance((FAULTS_MAX / FAULTS_FORGOTTEN_PER_SECOND) * 1_000);
+    await http2();
+  });
+
+  it('cuts a connection with too many requests that cannot be read', async () => {
+    const session = await http2();
+    const end = new Promise((resolve) => session.once('close', resolve));
+    const unreadable = Buffer.concat([Buffer.from([0, 0, 0, 0, 1]), Buffer.of(0xff)]);
+    for (let count = 0; count < FAULTS_MAX && !session.destroyed; count += 1) {
+      const stream = halfCall(session);
+      stream.end(unreadable);
+      await new Promise((resolve) => stream.once('close', resolve).resume());
+    }
+    await end;
+    expect(connections().faultyCount).to.equal(1);
+  });
+
+  it('blames nobody for a request that is refused, however often', async () => {
+    const channel = new GrpcChannel({ address: server.address, clock: systemClock });
+    for (let count = 0; count <= FAULTS_MAX; count += 1) {
+      const refused = await channel.call(RouteServiceService.getRoute, { setsVersion: 666n }, { timeoutMs: 5_000 }).catch((error: unknown) => error);
+      expect(refused).to.include({ code: 'INVALID_ARGUMENT' });
+    }
+    expect(connections().faultyCount).to.equal(0);
+    channel.close();
+  });
+
+  it('blames a connection for calls that are taken back in the same breath, counts none of them as open, and cuts it at last', async () => {
+    const socket = await dial(PREFACE);
+    const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
+    const takenBack = Array.from({ length: 100 }, (_, at) => 1 + 2 * at).flatMap((stream) => [
+      frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload }),
+      frame({ type: TYPES.rstStream, stream, payload: Buffer.from([0, 0, 0, constants.NGHTTP2_CANCEL]) }),
+    ]);
+    socket.write(Buffer.concat([frame({ type: TYPES.settings }), ...takenBack]));
+    // This one is not: once it is here, so were they.
+    socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
+    await until(() => server.figures.calls.openCount === 1 && socket.bytesRead > 0);
+    expect(server.figures.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
+    const end = cut(socket);
+    const more = Array.from({ length: FAULTS_MAX }, (_, at) => 203 + 2 * at).flatMap((stream) => [
+      frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload }),
+      frame({ type: TYPES.rstStream, stream, payload: Buffer.from([0, 0, 0, constants.NGHTTP2_CANCEL]) }),
+    ]);
+    socket.write(Buffer.concat(more));
+    await end;
+    await until(() => server.figures.calls.openCount === 0);
+    expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
+  });
+
+  it('counts a call out that its caller takes back', async () => {
+    // Node's own client ends its stream before it takes it back.
+    const socket = await dial();
+    const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
+    socket.write(Buffer.concat([GREETING, frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload })]));
+    await until(() => server.figures.calls.openCount === 1);
+    socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.of(0, 0, 0, constants.NGHTTP2_CANCEL) }));
+    await until(() => server.figures.calls.openCount === 0);
+    expect(server.figures.calls).to.include({ refusedCount: 0, unfinishedCount: 0 });
+    expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[1, 1]], tookMs: 0 });
+  });
+
+  it('counts what is answered by its method', async () => {
+    const channel = new GrpcChannel({ address: server.address, clock: systemClock });
+    for (let round = 0; round < 3; round += 1) await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
+    channel.close();
+    expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 3, handled: [[0, 3]], tookMs: 0 });
+  });
+
+  /** By the clock of the server. */
+  function countedOf(method: string) {
+    const found = server.figures.methods.find((counts) => counts.method === method);
+    const handled = [...(found?.codeCounts ?? [])].flatMap((count, code) => (count > 0 ? [[code, count]] : []));
+    return { startedCount: found?.startedCount, handled, tookMs: found?.durationSumMs };
+  }
+});

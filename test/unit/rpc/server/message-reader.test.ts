@@ -1,0 +1,93 @@
+import { expect } from 'chai';
+import { Intake, INTAKE_BYTES_MAX, MessageReader } from '../../../../src/rpc/server/message-reader.js';
+import { SeededRandom } from '../../seeded-random.js';
+
+const MIB = 1024 * 1024;
+
+describe('messages on their way', () => {
+  let intake: Intake;
+  let givenUp: string[];
+  const reader = (name: string): MessageReader => new MessageReader(intake, () => givenUp.push(name));
+  const message = (length: number, said = length): Buffer => {
+    const bytes = Buffer.alloc(5 + length, length % 251);
+    bytes.writeUInt8(0, 0);
+    bytes.writeUInt32BE(said, 1);
+    return bytes;
+  };
+  /** The beginning of a message of 4 MiB. */
+  const beginning = (length: number): Buffer => message(length, 4 * MIB);
+
+  beforeEach(() => {
+    intake = new Intake(4 * MIB);
+    givenUp = [];
+  });
+
+  it('come out whole and in order however they were cut, and leave nothing behind', () => {
+    const random = new SeededRandom(7);
+    for (let round = 0; round < 200; round += 1) {
+      const messages = Array.from({ length: 1 + random.below(6) }, () => message(random.below(random.chance(0.5) ? 10 : 5_000)));
+      const bytes = Buffer.concat(messages);
+      const one = reader('one');
+      const read: Buffer[] = [];
+      for (let at = 0; at < bytes.length; ) {
+        const length = 1 + random.below(random.chance(0.5) ? 8 : 3_000);
+        read.push(...one.write(bytes.subarray(at, at + length)));
+        at += length;
+      }
+      expect(Buffer.concat(read).equals(bytes)).to.equal(true);
+      expect(read.map(({ length }) => length)).to.deep.equal(messages.map(({ length }) => length));
+      expect(intake.heldBytes).to.equal(0);
+    }
+  });
+
+  it('are no part of what they came in, which may be large', () => {
+    const bytes = Buffer.concat([message(3), message(4)]);
+    const [first] = reader('one').write(bytes);
+    bytes.fill(0xff);
+    expect(first?.equals(message(3))).to.equal(true);
+  });
+
+  it('hold no more than twice what has come, whatever their prefix says', () => {
+    const one = reader('one');
+    one.write(beginning(0).subarray(0, 3));
+    expect(intake.heldBytes).to.equal(5);
+    one.write(beginning(0).subarray(3));
+    one.write(Buffer.alloc(1_000));
+    expect(intake.heldBytes).to.be.within(1_005, 2_010);
+  });
+
+  it('are given up, the oldest first, when all together hold too much', () => {
+    const part = beginning(MIB);
+    const first = reader('first');
+    const count = Math.floor(INTAKE_BYTES_MAX / (2 * part.length));
+    first.write(part);
+    for (let at = 1; at < count; at += 1) reader(`later ${at}`).write(part);
+    expect(givenUp).to.deep.equal([]);
+    reader('last').write(part);
+    expect(givenUp).to.deep.equal(['first']);
+    expect(first.write(Buffer.alloc(MIB)), 'what comes after it means nothing').to.deep.equal([]);
+    expect(intake.heldBytes).to.be.at.most(INTAKE_BYTES_MAX);
+  });
+
+  it('are forgotten with their call', () => {
+    const one = reader('one');
+    one.write(beginning(100));
+    one.close();
+    expect(intake.heldBytes).to.equal(0);
+    expect(givenUp).to.deep.equal([]);
+  });
+
+  it('count while they are kept whole, with what came behind them or without', () => {
+    const one = reader('one');
+    const [whole = Buffer.alloc(0)] = one.write(Buffer.concat([message(1_000), Buffer.alloc(3)]));
+    one.keep(whole);
+    expect(intake.heldBytes).to.equal(whole.length);
+    one.close();
+    one.keep(whole);
+    expect(intake.heldBytes).to.equal(0);
+  });
+
+  it('are refused by their prefix when they are too long', () => {
+    expect(() => reader('one').write(message(0, 4 * MIB + 1))).to.throw('a message has at most 4194304 bytes here, got 4194305');
+  });
+});

@@ -1,0 +1,32 @@
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { levelNotesFile, NO_LEVEL_NOTES } from '../../../src/store/cluster-level.js';
+import { TestFolder } from './storage/disk.js';
+
+describe('the notes of the level', () => {
+  let folder: TestFolder;
+
+  beforeEach(async () => {
+    folder = await TestFolder.make();
+  });
+
+  afterEach(() => folder.remove());
+
+  it('are what was written last, and nothing where there are none', async () => {
+    const file = levelNotesFile(folder.path);
+    expect(await file.read()).to.deep.equal(NO_LEVEL_NOTES);
+    const held = { number: 3, hold: { reason: 'a test week', sinceMs: 1_750_000_000_000 }, quietMs: 7 };
+    await file.write(held);
+    expect(await file.read()).to.deep.equal(held);
+    await file.write({ ...held, number: 4, hold: undefined });
+    expect(await levelNotesFile(folder.path).read()).to.deep.equal({ number: 4, hold: undefined, quietMs: 7 });
+  });
+
+  for (const text of ['{"number":', '{"number":-1,"quietMs":0}', '[]', 'null']) {
+    it(`hold the level when they cannot be read: ${text}`, async () => {
+      await writeFile(join(folder.path, 'cluster-level.json'), text);
+      expect((await levelNotesFile(folder.path).read()).hold?.reason).to.include('cluster-level.json');
+    });
+  }
+});

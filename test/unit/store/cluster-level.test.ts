@@ -1,0 +1,180 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../src/base/errors.js';
+import {
+  LevelKeeper,
+  type LevelNotes,
+  levelNotesInMemory,
+  type LevelPeer,
+  NO_LEVEL_NOTES,
+  RISES_AFTER_MS,
+} from '../../../src/store/cluster-level.js';
+import type { StoreEvent } from '../../../src/store/events.js';
+import type { Command } from '../../../src/store/state/command.js';
+import { VirtualClock } from '../virtual-clock.js';
+import { run } from './fixture.js';
+
+const HOUR_MS = 3_600_000;
+const A = run('a1');
+
+describe('the level of a cluster', () => {
+  let clock: VirtualClock;
+  let level: number;
+  let isLeading: boolean;
+  let peers: LevelPeer[];
+  let proposed: Command[];
+  let told: StoreEvent[];
+  let file: ReturnType<typeof levelNotesInMemory>;
+  let keeper: LevelKeeper;
+
+  beforeEach(() => {
+    clock = new VirtualClock();
+    level = 0;
+    isLeading = true;
+    peers = [peer('store-2', 1), peer('store-3', 1)];
+    proposed = [];
+    told = [];
+    file = levelNotesInMemory();
+    keeper = keeperWith(NO_LEVEL_NOTES);
+  });
+
+  function keeperWith(notes: LevelNotes): LevelKeeper {
+    return new LevelKeeper({
+      port: {
+        level: () => level,
+        isLeading: () => isLeading,
+        peers: () => peers,
+        allocs: () => [{ id: A.allocId, incarnation: A.incarnation }],
+        requireLeading: () => {
+          if (!isLeading) throw new SeqError('NOT_LEADER', 'store-2 leads');
+        },
+        propose: async (command) => {
+          proposed.push(command);
+          if (command.type === 'raiseLevel') level = command.level;
+          return { result: { type: 'done' } };
+        },
+      },
+      knownLevel: 1,
+      notes,
+      file,
+      clock,
+      observe: (event) => told.push(event),
+      onFatal: (error) => {
+        throw error;
+      },
+    });
+  }
+
+  /** Time goes on, with a look each second; `each` happens before every one. */
+  function pass(forMs: number, each: () => void = () => undefined): void {
+    for (let passedMs = 0; passedMs < forMs; passedMs += 1_000) {
+      clock.advance(1_000);
+      each();
+      keeper.look();
+    }
+  }
+
+  it('rises 24 h after nobody of an older level was seen, and not a look earlier', () => {
+    pass(RISES_AFTER_MS - 1_000);
+    expect(proposed).to.deep.equal([]);
+    expect(keeper.risesInMs).to.equal(1_000);
+    pass(1_000);
+    expect(proposed.map((command) => command.type === 'raiseLevel' && command.level)).to.deep.equal([1]);
+    pass(5_000);
+    expect(proposed).to.have.length(1);
+  });
+
+  it('begins to count anew with each older store that is connected, and each older AllocSvr that renews', () => {
+    pass(23 * HOUR_MS);
+    peers = [peer('store-2', 1), peer('store-3', 0)];
+    pass(2_000);
+    peers = [peer('store-2', 1), peer('store-3', 1)];
+    pass(23 * HOUR_MS);
+    expect(proposed).to.deep.equal([]);
+    keeper.admitAlloc(A, 0);
+    pass(23 * HOUR_MS);
+    expect(proposed).to.deep.equal([]);
+    pass(HOUR_MS + 10_000);
+    expect(proposed).to.have.length(1);
+  });
+
+  it('does not wait for an older store that is gone', () => {
+    peers = [peer('store-2', 1), { ...peer('store-3', 0), isConnected: false }];
+    pass(RISES_AFTER_MS);
+    expect(proposed).to.have.length(1);
+  });
+
+  it('goes on counting under another leader, and after a restart of all stores but for ten minutes', async () => {
+    pass(20 * HOUR_MS);
+    const { notes } = keeper;
+    await keeper.stop();
+    isLeading = false;
+    const other = keeperWith(NO_LEVEL_NOTES);
+    other.take(notes, { isLeader: true });
+    expect(other.notes.quietMs).to.equal(20 * HOUR_MS);
+    other.take({ ...notes, quietMs: 0 }, { isLeader: false });
+    expect(other.notes.quietMs).to.equal(20 * HOUR_MS);
+    expect((await file.read()).quietMs).to.be.within(20 * HOUR_MS - 600_000, 20 * HOUR_MS);
+  });
+
+  it('does not count the time in which this process was paused', () => {
+    clock.stall(RISES_AFTER_MS);
+    keeper.look();
+    expect(proposed).to.deep.equal([]);
+  });
+
+  it('stays while it is held, on whichever store that was said, and across restarts', async () => {
+    await keeper.hold({ reason: 'a test week', isOver: false });
+    const kept = await file.read();
+    expect(kept.hold).to.include({ reason: 'a test week' });
+    const other = keeperWith(NO_LEVEL_NOTES);
+    other.take(kept, { isLeader: false });
+    keeper = other;
+    pass(2 * RISES_AFTER_MS);
+    expect(proposed).to.deep.equal([]);
+    const error = await other.raise({ reason: '' }).catch((caught: unknown) => caught);
+    expect(error).to.be.instanceOf(SeqError).and.have.property('message').that.includes('a test week');
+
+    await keeper.hold({ reason: '', isOver: true });
+    // What a store remembers that was away meanwhile is older news.
+    keeper.take(kept, { isLeader: false });
+    pass(RISES_AFTER_MS);
+    expect(proposed).to.have.length(1);
+    expect(told.map(({ type }) => type)).to.deep.equal(['levelHeld', 'levelReleased']);
+  });
+
+  it('rises at once on request, and is refused with the names of those who are behind', async () => {
+    pass(11_000);
+    peers = [peer('store-2', 0), { ...peer('store-3', 1), knownLevel: undefined }];
+    keeper.admitAlloc(A, 0);
+    const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
+    expect(error.code).to.equal('INVALID_ARGUMENT');
+    for (const name of ['store-2 runs 0.1.0', 'store-3 was not heard', 'a1 runs 0.1.0']) expect(error.message).to.include(name);
+    expect(() => keeper.requireLevel(1, 'a pin')).to.throw(SeqError, 'a pin needs level 1 of the cluster, and it is at 0. store-2 runs 0.1.0');
+
+    peers = [peer('store-2', 1), peer('store-3', 1)];
+    keeper.admitAlloc(A, 1);
+    expect(() => keeper.requireLevel(1, 'a pin')).to.throw(SeqError, 'seqctl cluster level raise');
+    await keeper.raise({ reason: 'done' });
+    expect(level).to.equal(1);
+    expect(() => keeper.requireLevel(1, 'a pin')).not.to.throw();
+  });
+
+  it('is not raised by a leader that has not heard from every AllocSvr yet', async () => {
+    keeper.look();
+    const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
+    expect([error.code, error.definite, error.retryAfterMs]).to.deep.equal(['UNAVAILABLE', true, 10_000]);
+  });
+
+  it('refuses AllocSvrs that do not know it, with what to do', () => {
+    level = 1;
+    expect(() => keeper.admitAlloc(A, 0)).to.throw(
+      SeqError,
+      'the cluster has risen to level 1, and a1 runs 0.1.0: start it with the program of the others',
+    );
+    expect(() => keeper.admitAlloc(A, 1)).not.to.throw();
+  });
+});
+
+function peer(name: string, knownLevel: number): LevelPeer {
+  return { name, knownLevel, isConnected: true };
+}

@@ -1,0 +1,93 @@
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { expect } from 'chai';
+import { backupName, backupsIn, judge, newestGood, nextBackupPath, prune } from '../../../../src/store/snapshot/retention.js';
+import { TestFolder } from '../storage/disk.js';
+import { TAKEN_AT_MS, usedCluster, writeSnapshot } from './fixture.js';
+
+const HOUR_MS = 3_600_000;
+
+describe('a folder of backups', () => {
+  let folder: TestFolder;
+
+  beforeEach(async () => {
+    folder = await TestFolder.make();
+  });
+
+  afterEach(() => folder.remove());
+
+  it('has names that sort as time went', () => {
+    const names = [0, 1, 999, 1_000, 10 * HOUR_MS, 400 * 24 * HOUR_MS].map((laterMs) => backupName(TAKEN_AT_MS + laterMs));
+    expect([...names].sort()).to.deep.equal(names);
+    expect(names[0]).to.equal('20251009T085320000Z.snap');
+  });
+
+  it('lists the backups, newest first, and nothing else that lies there', async () => {
+    const paths = await backupsAt(0, 2, 1);
+    for (const name of ['notes.txt', `.20251009T085320000Z.snap.${'a'.repeat(32)}.partial`, 'mine.snap']) writeFileSync(folder.in(name), '');
+    expect(await backupsIn(folder.path)).to.deep.equal([paths[1], paths[2], paths[0]]);
+  });
+
+  it('keeps the newest good ones, and removes what is older than all of them', async () => {
+    const paths = await backupsAt(0, 1, 2, 3);
+    spoil(paths[2]!);
+    expect(await prune(folder.path, 2)).to.deep.equal([paths[0]]);
+    expect(readdirSync(folder.path).length, 'the bad one between stays').to.equal(3);
+  });
+
+  it('removes what a schedule that was killed has left half written, but not what one may be writing', async () => {
+    const paths = await backupsAt(0, 1, 2);
+    const partials = [0, 1, 3].map((hour) => folder.in(`.${backupName(TAKEN_AT_MS + hour * HOUR_MS)}.${'a'.repeat(32)}.partial`));
+    for (const path of partials) writeFileSync(path, 'x');
+    expect(await prune(folder.path, 4), 'fewer than that are there').to.deep.equal([]);
+    expect(partials.map((path) => existsSync(path))).to.deep.equal([true, true, true]);
+    expect(await prune(folder.path, 2)).to.deep.equal([paths[0]]);
+    expect(partials.map((path) => existsSync(path))).to.deep.equal([false, true, true]);
+  });
+
+  it('never removes the last good one, however many bad ones are newer', async () => {
+    const paths = await backupsAt(0, 1, 2, 3);
+    for (const path of paths.slice(1)) spoil(path);
+    expect(await prune(folder.path, 1)).to.deep.equal([]);
+    expect((await newestGood(folder.path))?.path).to.equal(paths[0]);
+    spoil(paths[0]!);
+    expect(await prune(folder.path, 1)).to.deep.equal([]);
+    expect(await newestGood(folder.path)).to.equal(undefined);
+    expect(await judge(paths[0]!)).to.deep.include({ state: 'bad' });
+  });
+
+  it('never removes the backup just made, when a clock was ahead while those before it were', async () => {
+    const ahead = await backupsAt(9_000, 9_001);
+    const made: string[] = [];
+    for (let hour = 0; hour < 3; hour += 1) {
+      const path = await nextBackupPath(folder.path, TAKEN_AT_MS + hour * HOUR_MS);
+      await writeSnapshot(path, usedCluster());
+      made.push(path);
+      await prune(folder.path, 2);
+      expect((await newestGood(folder.path))?.path).to.equal(path);
+    }
+    expect(await backupsIn(folder.path), 'and those of the wrong time go as they grow old').to.deep.equal([made[2], made[1]]);
+    expect(made[0]).to.equal(ahead[1]?.replace('000Z.snap', '001Z.snap'));
+  });
+
+  it('names the next backup by the clock where that is ahead of the newest one', async () => {
+    const nowMs = TAKEN_AT_MS + HOUR_MS;
+    expect(await nextBackupPath(folder.path, nowMs)).to.equal(folder.in(backupName(nowMs)));
+    await backupsAt(0);
+    writeFileSync(folder.in('99999999T999999999Z.snap'), 'no such date');
+    expect(await nextBackupPath(folder.path, nowMs)).to.equal(folder.in(backupName(nowMs)));
+  });
+
+  async function backupsAt(...hours: readonly number[]): Promise<string[]> {
+    const paths: string[] = [];
+    for (const hour of hours) {
+      const path = folder.in(backupName(TAKEN_AT_MS + hour * HOUR_MS));
+      await writeSnapshot(path, usedCluster());
+      paths.push(path);
+    }
+    return paths;
+  }
+});
+
+function spoil(path: string): void {
+  writeFileSync(path, readFileSync(path).subarray(0, -1));
+}

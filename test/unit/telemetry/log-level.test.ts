@@ -1,0 +1,47 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../src/base/errors.js';
+import { LEVEL_FOR_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telemetry/log-level.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+describe('LogThreshold', () => {
+  it('lets through its own level and what is more urgent', () => {
+    const threshold = new LogThreshold({ level: 'warn', clock: new VirtualClock() });
+    expect((['debug', 'info', 'warn', 'error', 'fatal'] as const).filter((level) => threshold.isWritten(level))).to.deep.equal([
+      'warn',
+      'error',
+      'fatal',
+    ]);
+  });
+
+  it('goes back after the time that it was given, and says how much is left', () => {
+    const clock = new VirtualClock();
+    const threshold = new LogThreshold({ level: 'info', clock });
+    threshold.set('debug', 1_000);
+    clock.advance(400);
+    expect([threshold.level, threshold.leftMs]).to.deep.equal(['debug', 600]);
+    clock.advance(600);
+    expect([threshold.level, threshold.leftMs]).to.deep.equal(['info', undefined]);
+  });
+
+  it('forgets an earlier end when it is set anew', () => {
+    const clock = new VirtualClock();
+    const threshold = new LogThreshold({ level: 'info', clock });
+    threshold.set('debug', 1_000);
+    threshold.set('error');
+    clock.advance(5_000);
+    expect([threshold.level, threshold.leftMs]).to.deep.equal(['error', undefined]);
+  });
+
+  it('refuses a time that is none or too long, and keeps what it had', () => {
+    const threshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
+    for (const forMs of [0, -1, Number.NaN, LEVEL_FOR_MAX_MS + 1])
+      expect(() => threshold.set('debug', forMs), String(forMs)).to.throw(SeqError, `a level is set for 1 to ${LEVEL_FOR_MAX_MS} ms, got ${forMs}`);
+    expect(threshold.level).to.equal('info');
+  });
+
+  it('knows its levels, and names a value that is none', () => {
+    expect(parseLogLevel('debug', 'level')).to.equal('debug');
+    for (const value of ['DEBUG', 'fatal', '', undefined, 7])
+      expect(() => parseLogLevel(value, 'level'), String(value)).to.throw(SeqError, 'level must be one of debug, info, warn, error, got');
+  });
+});

@@ -1,0 +1,63 @@
+import { expect } from 'chai';
+import { DurationCounts } from '../../../src/base/histogram.js';
+import { Metrics } from '../../../src/telemetry/metrics.js';
+import { addRaftMetrics, type RaftWork } from '../../../src/telemetry/store-metrics.js';
+import { readPage } from './page.js';
+
+const took = (...ms: readonly number[]): DurationCounts => {
+  const counts = new DurationCounts();
+  for (const each of ms) counts.add(each);
+  return counts;
+};
+
+const WORK: RaftWork = {
+  pendingCount: 2,
+  committedCount: 30,
+  failedCount: 4,
+  commits: took(1, 2),
+  applies: took(0.01),
+  reads: took(3),
+  peers: [
+    { name: 's2', lag: 5, beats: { roundTrips: took(0.5, 8_000), missedCount: 1 } },
+    { name: 's3', lag: undefined, beats: undefined },
+  ],
+};
+
+describe('addRaftMetrics', () => {
+  const shownOf = async (read: () => RaftWork | undefined) => {
+    const metrics = new Metrics({ version: 'x', hasProcess: false });
+    addRaftMetrics(metrics, read);
+    return async (sample: string): Promise<number | undefined> =>
+      readPage(await metrics.render())
+        .get(`seqsvr_raft_${sample.replace(/\{.*/, '').replace(/_(bucket|sum|count)$/, '')}`)
+        ?.samples.get(`seqsvr_raft_${sample}`);
+  };
+
+  it('shows what a node did for its group', async () => {
+    const sample = await shownOf(() => WORK);
+    expect(await sample('proposals_pending')).to.equal(2);
+    expect(await sample('proposals_committed_total')).to.equal(30);
+    expect(await sample('proposals_failed_total')).to.equal(4);
+    expect(await sample('commit_duration_seconds_count')).to.equal(2);
+    expect(await sample('commit_duration_seconds_sum')).to.equal(0.003);
+    expect(await sample('apply_duration_seconds_bucket{le="0.00005"}')).to.equal(1);
+    expect(await sample('read_index_duration_seconds_sum')).to.equal(0.003);
+  });
+
+  it('shows the others by name, as far as it knows anything of them', async () => {
+    let work = WORK;
+    const sample = await shownOf(() => work);
+    expect(await sample('peer_lag_entries{peer="s2"}')).to.equal(5);
+    expect(await sample('peer_lag_entries{peer="s3"}')).to.equal(undefined);
+    expect(await sample('heartbeat_failures_total{peer="s2"}')).to.equal(1);
+    expect(await sample('peer_rtt_seconds_count{peer="s2"}')).to.equal(2);
+    // A member that has left is not shown for ever.
+    work = { ...WORK, peers: [] };
+    expect(await sample('peer_lag_entries{peer="s2"}')).to.equal(undefined);
+  });
+
+  it('is 0 before the node runs', async () => {
+    const sample = await shownOf(() => undefined);
+    expect([await sample('proposals_pending'), await sample('commit_duration_seconds_count')]).to.deep.equal([0, 0]);
+  });
+});
