@@ -5,3 +5,7 @@ lint:
   use: [STANDARD]
   except: [ENUM_ZERO_VALUE_SUFFIX, RPC_REQUEST_STANDARD_NAME, RPC_RESPONSE_STANDARD_NAME, ENUM_VALUE_PREFIX, SERVICE_SUFFIX]
   ignore: [src/rpc/proto/grpc]
+breaking:
+  use: [FILE]
+  # Release 0.1.0 had no go_package. Its Go users pass their own import path, which takes precedence.
+  except: [FILE_SAME_GO_PACKAGE]

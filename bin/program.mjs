@@ -1,5 +1,6 @@
-// What `seqsvr` and `seqctl` are before and after the build. npm and npx link a program once, and only if its file is there: so this one is committed,
-// and starts the built one in its own process. It is no place for anything else: the built program may be started without it.
+// The launcher behind `seqsvr` and `seqctl`. npm and npx link a program only once, and only if its file exists, so this
+// file is committed and loads the built program in the same process. Add no other logic here: the built program can
+// also be started directly.
 import { existsSync } from 'node:fs';
 import { basename } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -1,4 +1,4 @@
-// Installs and compiles, for everything that needs the build. Plain Node without a dependency, for it runs before there are any.
+// Installs dependencies and compiles. Uses only Node built-ins, because it runs before anything is installed.
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
@@ -12,17 +12,17 @@ export const dist = join(root, 'dist');
 export const main = join(dist, 'src', 'cli', 'main.js');
 const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc');
 const lock = join(dist, '.boot-lock');
-/** Says which lockfile was installed. */
+/** Records which lockfile was installed. */
 const stamp = join(root, 'node_modules', '.seqsvr-lock');
 
-/** A lock is touched this often while its owner works, and one that was not touched for this long has lost its owner. */
+/** The lock's owner touches it periodically. A lock that stays untouched for too long counts as abandoned. */
 const LOCK_TOUCH_EVERY_MS = 2_000;
 const LOCK_STALE_AFTER_MS = 15_000;
 const LOCK_CHECK_EVERY_MS = 200;
-/** How long another start may install and compile before this one gives up. */
+/** How long to wait for another process to finish installing and compiling. */
 const LOCK_WAIT_LIMIT_MS = 600_000;
 
-/** Makes the build what the lockfile and the sources say. Ends the process when it cannot. */
+/** Brings the build up to date with the lockfile and the sources. Exits the process on failure. */
 export async function build() {
   await withLock(async () => {
     await install();
@@ -31,9 +31,9 @@ export async function build() {
 }
 
 /**
- * npm's `prepare`, which it runs after it has installed: compiles if nothing is built yet, so that a dependency on a git address has a program to pack.
- * Does nothing for the `npm ci` of `build`, which holds the lock and compiles next, nor without the compiler (`--omit=dev`) or the sources (an image may
- * install before it copies them).
+ * Implements npm's `prepare` hook: compiles if nothing is built yet, so that a git dependency has a program to pack. It
+ * does nothing during the `npm ci` of build(), which holds the lock and compiles next. It also does nothing without the
+ * compiler (`--omit=dev`) or the sources (an image may install before it copies them).
  */
 export async function prepare() {
   if (existsSync(lock) || !existsSync(compiler) || !existsSync(join(root, 'src', 'cli', 'main.ts'))) return;
@@ -47,14 +47,14 @@ async function compile() {
   chmodSync(main, 0o755);
 }
 
-/** Installs exactly what the lockfile says, unless that was done before: a second start needs no network. */
+/** Installs from the lockfile unless that was already done, so a second start needs no network. */
 async function install() {
   if (existsSync(stamp) && readFileSync(stamp, 'utf8') === lockfileHash()) return;
   console.error('installing dependencies (once)...');
   // --include=dev: NODE_ENV=production or omit=dev would leave the compiler out.
   const flags = ['ci', '--include=dev', '--no-audit', '--no-fund', '--loglevel=error'];
   const npm = npmCommand(flags);
-  // What npm says on stdout is how many packages there are, and the command of `prepare`.
+  // Hide npm's stdout, which shows only the package count and the `prepare` command.
   await run(npm.command, npm.args, 'npm ci failed', { ...npm.options, stdio: ['inherit', 'ignore', 'inherit'] });
   writeFileSync(stamp, lockfileHash());
 }
@@ -65,7 +65,7 @@ function lockfileHash() {
     .digest('hex');
 }
 
-/** Removes what was compiled from a source that is gone: an old test would still run, an old module still be found. */
+/** Removes the output of deleted sources. Otherwise old tests would still run and old modules would still resolve. */
 function removeStaleOutputs() {
   for (const folder of ['src', 'test', 'examples']) {
     if (!existsSync(join(dist, folder))) continue;
@@ -76,7 +76,7 @@ function removeStaleOutputs() {
   }
 }
 
-/** Two starts at once must not install or compile into each other. Waits for the other one; an abandoned lock is taken over. */
+/** Serializes concurrent builds. Waits for the lock, or takes it over if it is abandoned. */
 async function withLock(work) {
   mkdirSync(dist, { recursive: true });
   const giveUpAt = Date.now() + LOCK_WAIT_LIMIT_MS;

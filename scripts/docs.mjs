@@ -1,4 +1,4 @@
-// Writes the reference pages that are printed from tables in the source. `--check` only compares.
+// Generates the reference pages from tables in the source. `--check` only verifies that they are up to date.
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { ERRORS } from '../dist/src/base/errors.js';
@@ -9,7 +9,7 @@ import { ALLOC_LEVELS } from '../dist/src/daemon/alloc.js';
 import { STORE_LEVELS } from '../dist/src/daemon/store.js';
 import { OPENAPI } from '../dist/src/gateway/openapi.js';
 
-/** Each page, the source that it is printed from, and its text. */
+/** Each page, with its source file and the function that renders it. */
 const PAGES = [
   { page: 'docs/errors.md', source: 'src/base/errors.ts', text: errorsPage },
   { page: 'docs/cli.md', source: 'test/cli/json-shapes.ts', text: cliPage },
@@ -25,7 +25,7 @@ for (const { page, source, text } of PAGES) {
   if (existsSync(path) && readFileSync(path, 'utf8') === wanted) continue;
   if (!isCheck) writeFileSync(path, wanted);
   else {
-    console.error(`${page} is not what ${source} says; run npm run docs`);
+    console.error(`${page} is out of date with ${source}; run npm run docs`);
     process.exitCode = 1;
   }
 }
@@ -33,12 +33,14 @@ for (const { page, source, text } of PAGES) {
 function errorsPage() {
   return `# Errors
 
-Printed from \`src/base/errors.ts\` by \`npm run docs\`. One set of codes, the same in the client (\`SeqError.code\`), on the wire (in the trailer
-\`seqsvr-error-bin\`) and in the CLI. *Definite*: the operation certainly did not happen; the maker of a single error can know better, so
-read \`error.definite\` (or its opposite, \`error.maybeAllocated\`). A bare gRPC status without our trailer is never definite. Retrying \`next\` is safe whatever the code says: a lost
-reply costs a gap, never a repeat.
+Generated from \`src/base/errors.ts\` by \`npm run docs\`. The same codes appear in the client (\`SeqError.code\`), on the wire
+(in the trailer \`seqsvr-error-bin\`) and in the CLI.
 
-| code | definite by itself | retryable | meaning |
+An error is *definite* if the operation certainly did not happen. The table gives each code's default, but an individual
+error may differ, so read \`error.definite\` (or its opposite, \`error.maybeAllocated\`). A gRPC status without the trailer
+is never definite. Retrying \`next\` is safe after any error: a lost reply causes a gap, never a repeat.
+
+| code | definite by default | retryable | meaning |
 |---|---|---|---|
 ${Object.entries(ERRORS)
   .map(
@@ -53,28 +55,45 @@ function cliPage() {
   const kinds = Object.entries(JSON_SHAPES).map(([kind, shape]) => `## ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``);
   return `# The command line for programs
 
-Printed from \`test/cli/json-shapes.ts\` by \`npm run docs\`; a test walks the commands on a live cluster and compares. For people there is \`--help\` at every level, with examples first.
+Generated from \`test/cli/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and checks
+their output against this page. For interactive use, every command has \`--help\`, which starts with examples.
 
-- **stdout is data, stderr is talk.** \`-o table\` (default) and \`-o wide\` are for people and may change; \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, its \`kind\` and the fields below.
-  A field may join a kind; none changes its meaning or leaves it within an \`apiVersion\`. 64-bit values are decimal strings, for JSON numbers lose digits above 2^53.
-  Numbers are what never gets near that: durations in ms, counts of things in memory, sizes of snapshots (at most 512 MiB), and rates, which are estimates.
-- **\`-o id\`** prints only the names of a list, one a line: \`seqctl member list -o id\`. What prints no list refuses it before it does anything.
-- **\`--quiet\`** leaves only the result and errors; \`--verbose\` says on stderr which node was called for what. An error names the node that was asked last and the request: the audit trail of that node has the same name (\`request\`).
-- **Exit codes**: 0 ok; 1 failed; 2 usage; 3 unreachable, too late, or health \`unavailable\` or \`unknown\`; 4 health \`degraded\`, or a check that found a difference; 5 refused for safety, nothing was changed; 6 denied; 130 interrupted.
-- **Health** is one of four words: \`healthy\`, \`degraded\` (it serves, with a fault), \`unavailable\` (it does not serve), \`unknown\` (nobody can say: silent, or we may not ask).
-- **What cannot be undone** states its consequence and asks for a name to be typed back; where nobody can be asked it is refused (5) without \`--yes\`. \`--dry-run\` shows what a change would do.
-- **Where a value comes from**: a flag, else a variable (\`SEQSVR_ENDPOINTS\`, \`SEQSVR_TIMEOUT\`, \`SEQSVR_OUTPUT\`, \`SEQSVR_CA\`, \`SEQSVR_CERT\`, \`SEQSVR_KEY\`, \`SEQSVR_TOKEN_FILE\`), else the context in use, else the default; \`seqctl config view\` says which. Contexts are kept in
-  \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (\`~/.config\` when that is not set): \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`, then \`config use-context prod\`, or \`--context prod\` for one command. With \`--ca\`, \`--cert\`, \`--key\` or \`--token-file\` a context has the paths of these files; \`--ca ''\` speaks plain in spite of it.
-- **Completion**: \`seqctl completion bash\` or \`zsh\` prints a script for the shell. Names of members, AllocSvrs, sets and contexts are asked for when the key is pressed, for 0.8 s at most.
-- **\`--timeout\`** covers the whole command, streams and \`--watch\` included; \`bench\`, \`check perf\`, \`import\` and \`snapshot schedule\` run for as long as they have to do, and it is for each of their calls. \`--watch\` (\`-w\`) looks again \`--every\` 2s: JSON objects follow each other, YAML documents are separated by \`---\`, a terminal is drawn anew.
+- **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
+  \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. Within an
+  \`apiVersion\`, fields may be added but are never removed or redefined.
+- **64-bit values** are decimal strings, because JSON numbers lose precision above 2^53. JSON numbers are used only for
+  much smaller values: durations in ms, counts of objects in memory, snapshot sizes (at most 512 MiB) and estimated rates.
+- **\`-o id\`** prints only the names in a list, one per line: \`seqctl member list -o id\`. A command that prints no list
+  rejects it before doing anything.
+- **\`--quiet\`** prints only the result and errors. \`--verbose\` logs each call and its node to stderr. An error names the
+  last node called and the request id, which also appears in that node's audit trail (\`request\`).
+- **Exit codes**: 0 ok; 1 failed; 2 usage; 3 unreachable, timed out, or health \`unavailable\` or \`unknown\`; 4 health \`degraded\`, or a check that found a difference; 5 refused for safety, nothing was changed; 6 denied; 130 interrupted.
+- **Health** is \`healthy\`, \`degraded\` (serving despite a fault), \`unavailable\` (not serving) or \`unknown\` (no response, or
+  permission denied).
+- **Irreversible commands** state their consequence and ask you to type a name to confirm. Without a terminal they exit
+  with 5 unless you pass \`--yes\`. \`--dry-run\` shows what a change would do.
+- **Precedence of settings**: a flag, then an environment variable (\`SEQSVR_ENDPOINTS\`, \`SEQSVR_TIMEOUT\`, \`SEQSVR_OUTPUT\`,
+  \`SEQSVR_CA\`, \`SEQSVR_CERT\`, \`SEQSVR_KEY\`, \`SEQSVR_TOKEN_FILE\`), then the current context, then the default.
+  \`seqctl config view\` shows the source of each value.
+- **Contexts** are stored in \`$XDG_CONFIG_HOME/seqsvr/config.yaml\` (under \`~/.config\` if that variable is unset). Create one
+  with \`seqctl config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071\`. Select it with \`config use-context prod\`,
+  or with \`--context prod\` for one command. A context also stores the paths given with \`--ca\`, \`--cert\`, \`--key\` and
+  \`--token-file\`; \`--ca ''\` overrides it and uses plaintext.
+- **Completion**: \`seqctl completion bash\` or \`zsh\` prints a script for the shell. Names of members, AllocSvrs, sets and
+  contexts are looked up when you press Tab, with a limit of 0.8 s.
+- **\`--timeout\`** covers the whole command, including streams and \`--watch\`. For \`bench\`, \`check perf\`, \`import\` and
+  \`snapshot schedule\` it applies to each call instead.
+- **\`--watch\`** (\`-w\`) refreshes at the interval \`--every\` (default 2s). It prints consecutive JSON objects or YAML documents
+  separated by \`---\`, or redraws the terminal.
 
-In the shapes, \`text\`, \`number\` (exact in a double), \`boolean\`, \`uint64\` (a decimal string) and \`time\` (ISO 8601, UTC) are plain values; a \`?\` marks what may be absent.
+In the shapes below, the scalar types are \`text\`, \`number\` (exact in a double), \`boolean\`, \`uint64\` (a decimal string) and
+\`time\` (ISO 8601, UTC). A \`?\` marks an optional field.
 
 ${kinds.join('\n\n')}
 `;
 }
 
-/** A shape as a reader wants it: JSON without the quotes of JSON. */
+/** Renders a shape as JSON without quotes. */
 function shapeText(shape, indent = '') {
   if (typeof shape === 'string') return shape;
   if (Array.isArray(shape)) return `[${shapeText(shape[0], indent)}]`;
@@ -87,9 +106,13 @@ function shapeText(shape, indent = '') {
 function eventsPage() {
   return `# Events of the log
 
-Printed from \`src/daemon/log-lines.ts\` by \`npm run docs\`; the compiler refuses an event that is not in them. A node writes JSON lines to stderr, one for each change of state, none for a call. Each has \`level\`,
-\`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below. Numbers of 64 bits are text; terms and indices of the Raft log end at 2^47 and are numbers. An \`error\` has \`name\`, \`code\`, \`message\` and its causes, a bug its stack as well. What could repeat
-several times a second is told once in a while, with how many were left out. \`seqsvr start --log-level debug\` shows what happens all the time in a healthy node.
+Generated from \`src/daemon/log-lines.ts\` by \`npm run docs\`. The compiler rejects any event that is not listed there.
+
+A node writes one JSON line to stderr for each change of state; it does not log ordinary calls. Every line has \`level\`,
+\`time\` (UTC), \`node\`, \`component\`, \`event\`, \`msg\` and the fields below. 64-bit values are strings. Raft terms and log
+indexes are limited to 2^47 and are numbers. An \`error\` has \`name\`, \`code\`, \`message\` and its causes; a bug also has a stack
+trace. Events that could repeat several times a second are throttled, with a count of the suppressed repeats.
+\`seqsvr start --log-level debug\` also shows the routine events of a healthy node.
 
 ## A StoreSvr: component \`store\`
 
@@ -99,11 +122,11 @@ ${eventTable(STORE_EVENT_DOCS, STORE_LEVELS)}
 
 ${eventTable(ALLOC_EVENT_DOCS, ALLOC_LEVELS)}
 
-## The process of either: component \`process\`
+## Every process: component \`process\`
 
 ${lineTable(LINE_DOCS.process)}
 
-## The arbiter, on the StoreSvr that leads: component \`arbiter\`
+## The arbiter, on the leading StoreSvr: component \`arbiter\`
 
 ${lineTable(LINE_DOCS.arbiter)}
 
@@ -111,7 +134,7 @@ ${lineTable(LINE_DOCS.arbiter)}
 
 ${lineTable(LINE_DOCS.security)}
 
-## Who changed what: component \`audit\`
+## The audit trail: component \`audit\`
 
 ${eventTable(AUDIT_EVENT_DOCS, {})}
 
@@ -121,7 +144,7 @@ ${lineTable(LINE_DOCS.supervisor)}
 `;
 }
 
-/** Lines whose table has their levels. */
+/** Renders log lines whose entries include their log level. */
 function lineTable(lines) {
   return eventTable(lines, Object.fromEntries(Object.entries(lines).map(([event, { level }]) => [event, level])));
 }
@@ -136,13 +159,21 @@ function eventTable(docs, levels) {
 function configPage() {
   return `# Configuration files
 
-Printed from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. One YAML file a process: \`seqsvr start --config FILE\`. An unknown key is refused, so that a misspelt one is not
-silently without effect; so is a value out of its range, and a combination that could not be kept, with the arithmetic. Durations carry their unit: \`500ms\`, \`2s\`, \`5m\`, \`1h\`. Addresses are
-\`host:port\`; an IPv6 host stands in brackets, and the whole then in quotes: \`'[::1]:7071'\`. Whole numbers above 9007199254740991 stand in quotes. A relative path counts from the folder that the process is started in. Files to begin with, each key explained at
-length: [store.yaml](../deploy/config/store.yaml), [alloc.yaml](../deploy/config/alloc.yaml).
+Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each process has one YAML file:
+\`seqsvr start --config FILE\`. Start from the annotated examples [store.yaml](../deploy/config/store.yaml) and
+[alloc.yaml](../deploy/config/alloc.yaml).
 
-Values are taken as they stand: \`~\`, \`$HOME\` and \`\${HOSTNAME}\` are not filled in. What can be read and hardly means what it says, such as these, \`raiseBy: 10.000\` (10), \`drift: 0.01\` (a bare number is parts per million) or a
-founding store that listens elsewhere than \`members\` sends the others, is refused by \`seqsvr config check\` and by a StoreSvr whose \`dataDir\` is new. A StoreSvr with data and every AllocSvr go on with it as it stands, and log \`settingDoubted\`.
+- Unknown keys are rejected, so a typo cannot go unnoticed. So are values out of range and inconsistent combinations.
+- Durations need a unit: \`500ms\`, \`2s\`, \`5m\`, \`1h\`.
+- Addresses are \`host:port\`. Put an IPv6 host in brackets and quote the whole address: \`'[::1]:7071'\`.
+- Quote whole numbers above 9007199254740991.
+- A relative path is resolved against the working directory.
+- Values are literal: \`~\`, \`$HOME\` and \`\${HOSTNAME}\` are not expanded.
+
+Some values parse but are probably mistakes: an unexpanded variable, \`raiseBy: 10.000\` (which is 10), \`drift: 0.01\` (a bare
+number is parts per million), or an initial member that does not listen on its address under \`members\`.
+\`seqsvr config check\` rejects them, and so does a StoreSvr with a new \`dataDir\`. An AllocSvr, or a StoreSvr that already has
+data, uses them as written and logs \`settingDoubted\`.
 
 ## A StoreSvr: \`role: store\`
 
@@ -161,19 +192,19 @@ function keyTable(schema) {
   return ['| key | type | range | default | meaning |', '|---|---|---|---|---|', ...rows].join('\n');
 }
 
-/** Every key below an object, those of nested objects and of the items of lists with a path. */
+/** Lists every key of an object, including nested keys, with its dotted path. */
 function keysOf(object, path) {
   return Object.entries(object.def.shape).flatMap(([name, schema]) => {
     const key = `${path}${name}`;
     const { inner, description, fallback } = unwrap(schema);
-    if (description === undefined) throw new Error(`config key ${key} does not say what it is for; give it .describe('...')`);
+    if (description === undefined) throw new Error(`config key ${key} has no description; give it .describe('...')`);
     const { type, items } = kindOf(inner, key);
     const below = items === undefined ? [] : keysOf(items, inner.def.type === 'array' ? `${key}[].` : `${key}.`);
     return [{ key, description, fallback, ...type }, ...below];
   });
 }
 
-/** What is inside of .optional() and .prefault(), and what these and .describe() said. */
+/** Strips .optional() and .prefault() from a schema, collecting its default and description. */
 function unwrap(schema) {
   let inner = schema;
   let description;
@@ -204,6 +235,6 @@ function kindOf(schema, key) {
     };
   }
   const { type: name, range = '' } = schema.meta() ?? {};
-  if (name === undefined) throw new Error(`config key ${key} does not say its type; use a field of config-fields.ts`);
+  if (name === undefined) throw new Error(`config key ${key} has no type; use a field of src/config/fields.ts`);
   return { type: { type: name, range } };
 }

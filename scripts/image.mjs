@@ -1,5 +1,6 @@
-// `npm run check:image [-- --base IMAGE]`: builds deploy/docker/Dockerfile with buildah and runs what comes out, as its own user.
-// Without --base no image is fetched: the base is a stand-in made of this machine's own node, npm, shell and their libraries.
+// `npm run check:image [-- --base IMAGE]` builds deploy/docker/Dockerfile with buildah and runs the image as its
+// configured user. Without --base nothing is fetched: a substitute base is assembled from this machine's node, npm,
+// shell and their libraries.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -13,13 +14,13 @@ const STAND_IN = 'localhost/seqsvr-stand-in';
 const IMAGE = 'localhost/seqsvr-check';
 const USER = '65532:65532';
 const SERVING_LIMIT_MS = 20_000;
-/** What the RUN lines of the Dockerfile, and npm, call. */
+/** The programs that npm and the Dockerfile's RUN lines call. */
 const PROGRAMS = ['sh', 'mkdir', 'cp', 'ln', 'find', 'chmod', 'rm', 'env', 'id'];
-/** Certificates, and how names are looked up: npm asks a registry. */
+/** The CA certificates and name service files that npm needs to reach a registry. */
 const SHARED = ['/etc/ssl/certs', '/usr/share/ca-certificates', '/etc/nsswitch.conf', '/etc/passwd', '/etc/group'];
 
 const work = mkdtempSync(join(tmpdir(), 'seqsvr-image-'));
-/** Everything of buildah is in the work folder, and goes with it. */
+/** Keeps buildah's state in the work folder, so that both are deleted together. */
 const STORE = ['--root', join(work, 'storage'), '--runroot', join(work, 'run'), '--storage-driver', 'vfs'];
 
 try {
@@ -48,7 +49,7 @@ function baseFrom(args) {
 
 function makeStandIn() {
   const tree = join(work, 'tree');
-  // Where /bin and /lib are links into /usr they are so in the stand-in, for a program is asked for under both names.
+  // If /bin and /lib are symlinks into /usr, reproduce them, because programs are looked up under both paths.
   for (const name of ['bin', 'lib', 'lib64']) {
     mkdirSync(join(tree, 'usr', name), { recursive: true });
     if (lstatSync(`/${name}`, { throwIfNoEntry: false })?.isSymbolicLink()) symlinkSync(`usr/${name}`, join(tree, name));
@@ -64,7 +65,7 @@ function makeStandIn() {
   const container = buildah('from', 'scratch').trim();
   buildah('copy', container, tree, '/');
   buildah('config', '--env', 'PATH=/usr/local/bin:/usr/bin:/bin', container);
-  // Where this machine trusts a root of its own, npm in the stand-in has to as well.
+  // npm in the substitute base must trust the same extra CAs as this machine.
   const trust = process.env['NODE_EXTRA_CA_CERTS'];
   if (trust !== undefined) {
     buildah('copy', container, realpathSync(trust), trust);
@@ -75,7 +76,7 @@ function makeStandIn() {
   return STAND_IN;
 }
 
-/** The program and the libraries that it is linked with, each at its own path. */
+/** Copies a program and its shared libraries, preserving their paths. */
 function addProgram(program, tree, target = program) {
   const libraries = [...run('ldd', [program]).matchAll(/(\/\S+) \(0x/g)].map(([, library]) => library);
   for (const [from, to] of [[program, target], ...libraries.map((library) => [library, library])]) {
@@ -84,7 +85,7 @@ function addProgram(program, tree, target = program) {
   }
 }
 
-/** What keeps a container from running here at all, whatever is in it: a sandbox that lets nobody mount. Undefined: nothing does. */
+/** The reason why no container can run here, such as a sandbox that forbids mounts. `undefined` if containers work. */
 function refusalOf(base) {
   const container = buildah('from', base).trim();
   const { status, stderr } = spawnSync('buildah', [...STORE, 'run', '--isolation', 'chroot', container, '--', 'sh', '-c', 'exit 0'], {
@@ -122,7 +123,10 @@ function check() {
   return container;
 }
 
-/** Runs a StoreSvr as its image says, but for the ports: it shares those of this machine. Done once its own health check passes and it is ready. */
+/**
+ * Runs the image's StoreSvr on different ports, because it shares this machine's network. Resolves once the image's
+ * health check passes and the store is ready.
+ */
 async function serve(container) {
   const ports = await freePorts(3);
   const config = join(work, 'config.yaml');
@@ -139,7 +143,7 @@ async function serve(container) {
     adminListen,
     members,
   };
-  // JSON is YAML.
+  // JSON is valid YAML.
   writeFileSync(config, JSON.stringify(keys), { mode: 0o644 });
   buildah('copy', container, config, '/etc/seqsvr/config.yaml');
   const command = [...STORE, 'run', '--isolation', 'chroot', '--user', USER, '--env', `SEQSVR_ADMIN_PORT=${ports[2]}`, container, '--'];

@@ -1,5 +1,5 @@
-// Part of `npm run check`: what base and overlays of deploy/k8s come to, as TypeScript literals that the types of the Kubernetes API have to
-// take. It finds fields that do not exist, stand in the wrong place or have the wrong type. Needs kubectl, and says so where there is none.
+// Part of `npm run check`. Renders the base and overlays of deploy/k8s as TypeScript literals and checks them against
+// the Kubernetes API types, which finds unknown, misplaced and mistyped fields. Prints a notice if kubectl is missing.
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -9,7 +9,7 @@ import { parseAllDocuments } from 'yaml';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const FOLDERS = ['base', 'overlays/dev', 'overlays/prod', 'overlays/tls'];
-/** Kinds of others, which the package has no types of. */
+/** Third-party kinds for which the package has no types. */
 const FOREIGN = ['monitoring.coreos.com/v1 PodMonitor'];
 
 if (spawnSync('kubectl', ['version', '--client']).error !== undefined) {
@@ -30,7 +30,7 @@ function render(folder) {
   return parseAllDocuments(stdout).map((document) => document.toJS());
 }
 
-/** What the compiler has to say; empty: nothing. */
+/** Returns the compiler's diagnostics, which are empty on success. */
 function compile(objects) {
   const work = mkdtempSync(join(tmpdir(), 'seqsvr-manifests-'));
   try {

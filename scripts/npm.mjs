@@ -1,7 +1,7 @@
-// How the scripts run npm. Plain Node without a dependency, for it runs before there are any.
+// Locates npm for the scripts. Uses only Node built-ins, because it runs before anything is installed.
 import { basename } from 'node:path';
 
-/** The very npm that started this process, when one did; pnpm and yarn set the same variable and are no npm. */
+/** Prefers the npm that started this process. pnpm and yarn set the same variable and are ignored. */
 export function npmCommand(args) {
   const starter = process.env['npm_execpath'] ?? '';
   if (/^npm-cli\.[cm]?js$/.test(basename(starter))) return { command: process.execPath, args: [starter, ...args], options: {} };

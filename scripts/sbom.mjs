@@ -1,6 +1,6 @@
-// Prints what the program runs with, as CycloneDX JSON: `npm run --silent sbom > sbom.json`. Made by npm, from the lockfile.
-// npm's own `--omit dev` (11.19) leaves out a package that a development tool needs as well, @grpc/grpc-js among them; so it lists all, and
-// what the lockfile calls dev is taken out here.
+// Prints the runtime dependencies in the lockfile as CycloneDX JSON: `npm run --silent sbom > sbom.json`.
+// npm's `--omit dev` (11.19) also drops runtime packages that a development tool needs, such as @grpc/grpc-js. This
+// script therefore lists everything and removes what the lockfile marks as dev.
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
@@ -19,7 +19,7 @@ const kept = new Set(
 );
 const bom = JSON.parse(stdout);
 const own = bom.metadata.component;
-// npm takes the name of the folder.
+// npm would use the folder's name.
 own.name = name;
 bom.components = bom.components.filter(({ name, version }) => kept.has(`${name}@${version}`));
 const refs = new Set([own['bom-ref'], ...bom.components.map((component) => component['bom-ref'])]);

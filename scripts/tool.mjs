@@ -18,7 +18,7 @@ const TASKS = {
     run('buf', ['lint']);
     run('buf', ['generate']);
   },
-  // What somebody may have made from the .proto files of the version in a folder, and could not with these.
+  // Finds breaking changes against the .proto files in the given folder.
   breaking: () => run('buf', ['breaking', '--against', process.argv[3]]),
   check: () => {
     run('biome', ['format', '.']);
@@ -52,13 +52,13 @@ function run(tool, args) {
   if (result.status !== 0) stop(`${tool} ${args.join(' ')} failed`);
 }
 
-/** In a process of its own, for it reads YAML with a dependency of the root. */
+/** Runs in a separate process, because it parses YAML with a dependency of the root package. */
 function checkManifests() {
   const result = spawnSync(process.execPath, ['scripts/manifests.mjs'], { cwd: root, stdio: 'inherit' });
   if (result.status !== 0) stop('the manifests of deploy/k8s are not what Kubernetes takes');
 }
 
-/** The committed generated code is exactly what the .proto files make. */
+/** Checks that the committed generated code matches the .proto files. */
 function checkGenerated() {
   const fresh = mkdtempSync(join(tmpdir(), 'seqsvr-gen-'));
   run('buf', ['generate', '-o', fresh]);
@@ -72,8 +72,8 @@ function checkGenerated() {
 }
 
 /**
- * What `npm pack` makes of the build, as publint and are-the-types-wrong see it, for every way to resolve a module. One of its rules does not hold here:
- * that CommonJS cannot load an ES module. Every Node that the package runs on can.
+ * Checks the output of `npm pack` with publint and are-the-types-wrong, for every module resolution mode. The rule that
+ * CommonJS cannot load an ES module is disabled, because every supported Node version can.
  */
 function checkPackage() {
   if (!existsSync(join(root, 'dist', 'src', 'client', 'client.d.ts'))) stop('the package is checked as built: run npm run build first');

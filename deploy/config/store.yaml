@@ -1,50 +1,50 @@
-# One StoreSvr: `seqsvr start --config store.yaml`. A set is founded by 1, 3 or 5 of them, which form one Raft group; later
-# others join it and leave it (`seqctl member`).
-# An unknown key is refused, so that a misspelt one is not silently without effect.
-# Durations carry their unit: 500ms, 2s, 5m, 1h. Addresses are host:port; an IPv6 host stands in brackets.
+# One StoreSvr: `seqsvr start --config store.yaml`. A set is bootstrapped with 1, 3 or 5 stores, which form one Raft
+# group. Use `seqctl member` to add and remove stores later.
+# Unknown keys are rejected, so a typo cannot go unnoticed.
+# Durations need a unit: 500ms, 2s, 5m, 1h. Addresses are host:port, with an IPv6 host in brackets.
 
-# What this process is: store or alloc. Required.
+# The role of this process: store or alloc. Required.
 role: store
 
-# This node's name, for logs and tools: 1 to 63 of [A-Za-z0-9._-]. Required; for a founding store the name it
-# has under `members`.
+# This node's name in logs and tools: 1 to 63 of [A-Za-z0-9._-]. Required. For an initial member, it must match the
+# entry under `members`.
 name: store-1
 
-# The cluster's id: 32 hex digits in quotes, the same in all its stores and never changed. Required.
-# Draw one with `openssl rand -hex 16`. A data folder of another cluster is refused.
+# The cluster id: 32 hex digits in quotes. It is the same for all stores and never changes. Required.
+# Generate one with `openssl rand -hex 16`. A data directory from another cluster is rejected.
 cluster: '0123456789abcdef0123456789abcdef'
 
-# This node's id in the Raft group, a whole number from 1: one of the ids under `members`. Required for a founding store;
-# left out with `join: true`, for a joiner draws its own id and keeps it in its data folder.
+# This store's Raft node id, a whole number from 1 that appears under `members`. Required for an initial member.
+# Omit it with `join: true`, because a joining store picks its own id and saves it in its data directory.
 nodeId: 1
 
-# `true`: this store joins a cluster that exists. With an empty data folder it waits until `seqctl member add` or `member
-# replace` names it, gets everything from the others and votes once it has caught up; it never founds a cluster. Then
-# `nodeId` is left out, `advertise` and `peerAdvertise` are required, and `geometry` must be that of the cluster.
-# Stays in the file afterwards. Default false: a founding store.
+# Set this to join an existing cluster. A store with an empty data directory then never bootstraps. It waits for `seqctl
+# member add` or `member replace`, copies the data from the other stores, and votes once it has caught up.
+# Omit `nodeId`, set `advertise` and `peerAdvertise`, and use the cluster's `geometry`.
+# Keep the key in the file afterwards. Default false, which means an initial member.
 # join: true
 
-# Where the log and the state are kept, on a disk that honours fsync. Required. Two processes never share one.
-# A relative path counts from the folder that the process is started in.
+# The directory for the log and state, on a disk that honours fsync. Required. Each process needs its own.
+# A relative path is resolved against the working directory.
 dataDir: /var/lib/seqsvr/store-1
 
-# Where AllocSvrs, clients and tools connect: host:port to listen on. Required.
+# The listen address for AllocSvrs, clients and tools. Required.
 listen: 0.0.0.0:7071
 
-# Where the other stores connect: host:port to listen on. Required.
+# The listen address for the other stores. Required.
 peerListen: 0.0.0.0:7081
 
-# What others dial to reach `listen`. Default: this node's `address` under `members`, and
-# when given it must be equal to that. Required with `join: true`.
+# The address that callers dial to reach `listen`. It defaults to, and must equal, this store's `address` under
+# `members`. Required with `join: true`.
 advertise: store-1.example.net:7071
 
-# What other stores dial to reach `peerListen`. Default: this node's `peerAddress` under `members`, and
-# equal to that. Required with `join: true`.
+# The address that other stores dial to reach `peerListen`. It defaults to, and must equal, this store's `peerAddress`
+# under `members`. Required with `join: true`.
 peerAdvertise: store-1.example.net:7081
 
-# A founding store: every founding voter, this one included; the same list in all of them. Required. 1, 3 or 5 of them.
-# A joiner (`join: true`): 1 to 16 stores of the cluster to begin with; this one need not be among them. Once a store is a
-# member it goes by the committed list (`seqctl member list`), and this one only helps to find the others.
+# Required. Every initial member has the same list of all 1, 3 or 5 initial voters, including itself.
+# A joining store (`join: true`) lists 1 to 16 stores to contact first, and need not list itself. Once a store is a
+# member, it uses the committed list (`seqctl member list`), and this list only helps it to find its peers.
 #   id           its Raft node id, from 1
 #   name         its name
 #   peerAddress  host:port that other stores dial
@@ -63,65 +63,67 @@ members:
     peerAddress: store-3.example.net:7081
     address: store-3.example.net:7071
 
-# The uids of this set and how they are cut into sections. Fixed when the cluster is made; the same in all stores.
+# The uids of this set and how they are divided into sections. Fixed at bootstrap, and the same for all stores.
 geometry:
   # First uid, inclusive: 0 to 18446744073709551615, in quotes above 9007199254740991. Default 0.
   firstUid: 0
   # Last uid, inclusive. Default 4294967295 (2^32 - 1).
   lastUid: 4294967295
-  # Neighbouring uids that share one max_seq: 1 to 10000000. Default 100000. A set has at most 1,000,000 sections.
+  # Consecutive uids that share one max_seq: 1 to 10000000. Default 100000. A set has at most 1,000,000 sections.
   uidsPerSection: 100000
 
-# The four keys that follow are fixed when the cluster is founded: a later edit has no effect, and the log says so.
-# How long one confirmed renewal lets an AllocSvr serve: 50ms to 10m. Default 2600ms, and more where a longer `election` needs it.
-# Longer rides out longer store outages; shorter moves the sections of a dead AllocSvr sooner.
+# The next four keys apply only at bootstrap. A later edit is ignored, with a warning in the log.
+# How long an AllocSvr may serve after a confirmed renewal: 50ms to 10m. Default 2600ms, or more if a longer `election`
+# requires it. A longer lease survives longer store outages; a shorter one moves a dead AllocSvr's sections sooner.
 # It must outlast two election rounds: lease > 4 x election.
 lease: 2600ms
 
-# How far the rate of any clock in the cluster may be off: '1%' or '10000ppm', at most 20 %. Default 8.5%:
-# chrony corrects a clock by up to 8.3 % unless its `maxslewrate` says otherwise, and `seqctl doctor` says what this machine does.
-# The arbiter waits lease x (1 + drift) / (1 - drift) + leaseMargin before it gives a silent owner's sections away.
+# The maximum rate error of any clock in the cluster, such as '1%' or '10000ppm'; at most 20%. Default 8.5%, because
+# chrony slews a clock by up to 8.3% unless `maxslewrate` limits it. `seqctl doctor` checks this machine.
+# The arbiter waits lease x (1 + drift) / (1 - drift) + leaseMargin before it reassigns a silent owner's sections.
 drift: 8.5%
 
-# Added to that wait: 0ms to 60s. Default 100ms.
+# A safety margin added to the arbiter's wait: 0ms to 60s. Default 100ms.
 leaseMargin: 100ms
 
-# How far one raise lifts max_seq when nothing is known of the rate: 1 to 4294967296 numbers. Default 10000.
+# How much a raise adds to max_seq while a section's rate is unknown: 1 to 4294967296. Default 10000.
 # A crash skips at most what was raised and not used; a smaller value means more writes.
 raiseBy: 10000
 
-# Applied entries that stay in the log: 1 to 1000000. Default 10000. A member that was away for longer gets a snapshot instead.
+# How many applied entries the log keeps: 1 to 1000000. Default 10000. A member that falls further behind receives a
+# snapshot.
 keepLogEntries: 10000
 
-# How many AllocSvrs a new cluster waits for before it deals its sections out: 0 to 1000. Default 0: half a second, for whoever comes.
-# It waits until 3 seconds have passed since the last one came; with fewer, those get all sections, and share them with later ones bit by bit.
+# How many AllocSvrs a new cluster waits for before it assigns sections: 0 to 1000. Default 0, which waits half a
+# second. The cluster stops waiting 3 seconds after the latest registration. The registered AllocSvrs then receive all
+# sections, and later ones receive their share gradually.
 awaitAllocs: 0
 
-# How often the Raft leader is heard from: at least 1ms, and three must fit into `election`. Default 100ms.
+# The Raft heartbeat interval: at least 1ms, and at most a third of `election`. Default 100ms.
 heartbeat: 100ms
 
-# The shortest wait before a store calls an election; the longest is twice as much. Default 500ms.
+# The minimum election timeout. The maximum is twice this value. Default 500ms.
 election: 500ms
 
-# Where metrics and probes are read over HTTP: host:port to listen on. Default: nowhere, and nothing is measured.
-# It shows /metrics, /livez and /readyz to whoever can reach it, without asking who calls: keep it on loopback, or on a
-# network that only your monitoring reaches. It changes nothing.
+# The HTTP listen address for metrics and probes. By default there is no admin port and no metrics are collected.
+# Without `tls` it serves /metrics, /livez and /readyz to any caller, so keep it on loopback or on a monitoring network.
+# These endpoints are read-only.
 # adminListen: 127.0.0.1:7072
 
-# Says by name that whoever reaches these ports from another machine may use them: without it a node listens on loopback only
-# and refuses to start otherwise. Keep such ports inside a network that only your services reach. Default false.
+# Allows ports without TLS to be reachable from other machines. Without this or `tls`, a node starts only if it listens
+# on loopback. Keep such ports on a network that only your services can reach. Default false.
 insecure: true
 
-# Certificates of both sides on its ports and towards the stores, read again when the files change; SECURITY.md says
-# what stands in them; `seqsvr init --tls --tls-dir /etc/seqsvr/tls` makes them. With it `insecure` is not needed.
-# By default it is plain, and whoever reaches a port may do everything.
+# Mutual TLS on all ports and for connections to the stores. The files are reloaded when they change. SECURITY.md
+# describes the certificates, and `seqsvr init --tls --tls-dir /etc/seqsvr/tls` creates them. With TLS, `insecure` is
+# not needed. By default traffic is plaintext and every caller may do everything.
 # tls:
 #   ca: /etc/seqsvr/tls/store-1/ca.crt
 #   cert: /etc/seqsvr/tls/store-1/store-1.crt
 #   key: /etc/seqsvr/tls/store-1/store-1.key
-#   # Callers without certificates, a line `SHA256 ROLE NAME` for each token. Default: everybody shows a certificate.
+#   # Tokens for callers without certificates, one `SHA256 ROLE NAME` line each. Default: certificates only.
 #   tokens: /etc/seqsvr/tokens
-#   # The same between stores, with roots of their own.
+#   # The files for connections between stores, with a separate CA.
 #   peer:
 #     ca: /etc/seqsvr/tls/store-1/peers/ca.crt
 #     cert: /etc/seqsvr/tls/store-1/peers/store-1.crt

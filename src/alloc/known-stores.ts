@@ -3,28 +3,28 @@ import { join } from 'node:path';
 import { hasCode } from '../base/errors.js';
 
 const FILE = 'stores.json';
-/** A cluster has 7 members at most while it changes; a file with more is not one of ours. */
+/** A cluster has at most 7 members, even during a membership change. A file with far more is invalid. */
 const STORES_MAX = 64;
 
-/** Where an AllocSvr found its cluster last: the stores that its config file names may all be replaced by now. */
-export interface KnownStores {
+/** The last known stores of the cluster. The stores in the config file may all have been replaced since. */
+interface KnownStores {
   /** 32 hex digits. */
   readonly clusterId: string;
   /** `host:port` of each store. */
   readonly stores: readonly string[];
 }
 
-/** That knowledge in a file. Nothing is lost with it: the config file names stores, too. */
+/** Persists KnownStores. Losing the file is safe, because the config file also lists stores. */
 export class KnownStoresFile {
   readonly #folder: string;
   #writing: Promise<void> = Promise.resolve();
 
-  /** `folder`: of this AllocSvr alone; made when there is something to keep. */
+  /** `folder` belongs to this AllocSvr alone. The first write creates it. */
   constructor(folder: string) {
     this.#folder = folder;
   }
 
-  /** Undefined: there is no such file, or none that can be read. */
+  /** Returns `undefined` if the file is missing or invalid. Rejects on other I/O errors. */
   async read(): Promise<KnownStores | undefined> {
     try {
       return parse(JSON.parse(await readFile(join(this.#folder, FILE), 'utf8')));
@@ -34,7 +34,7 @@ export class KnownStoresFile {
     }
   }
 
-  /** One after the other, each whole or not at all. Rejects with what the disk says. */
+  /** Replaces the file atomically. Writes run in call order and reject on I/O errors. */
   write(known: KnownStores): Promise<void> {
     const writing = this.#writing.then(() => this.#write(known));
     this.#writing = writing.catch(() => undefined);

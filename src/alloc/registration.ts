@@ -5,14 +5,14 @@ import { backoffMs, type Random } from '../base/random.js';
 import type { Caller, Registration, StoreClient } from '../store/client/client.js';
 import type { AllocEvent } from './events.js';
 
-/** The budget of one call, in ms; registering itself goes on until it succeeds or is aborted. */
+/** Timeout of one attempt. Registration is retried until it succeeds or is aborted. */
 const REGISTER_TIMEOUT_MS = 5_000;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 1_000;
 
 /**
- * Makes an incarnation known, however long the StoreSvrs take to come up: a whole cluster may be starting. Rejects with
- * the signal's reason when that is aborted, and with what the store refuses for good.
+ * Registers an incarnation. It retries without limit, because the whole cluster may still be starting. Rejects with the
+ * signal's reason if aborted, or with a non-retryable store error.
  */
 export async function register(options: {
   readonly store: StorePort;
@@ -40,7 +40,7 @@ export async function register(options: {
   }
 }
 
-/** What an AllocSvr asks of StoreSvr: the StoreClient, or a twin of it in a test or in the simulator. */
+/** The store calls that an AllocSvr makes. StoreClient implements them; tests and the simulator use fakes. */
 export type StorePort = Pick<StoreClient, 'register' | 'renewOnce' | 'raise' | 'release' | 'drain' | 'load' | 'confirm' | 'watch'>;
 
 /** Whether the store reported that this incarnation is over. Any other NOT_OWNER concerns only a section. */

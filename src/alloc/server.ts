@@ -4,18 +4,19 @@ import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import { isWildcard, splitAddress } from '../model/address.js';
-import { AlarmBoard } from '../model/alarms.js';
-import { type Incarnation, parseAllocId, parseIncarnation } from '../model/ids.js';
+import { ActiveAlarms } from '../model/alarms.js';
+import { type AllocId, type Incarnation, parseAllocId, parseIncarnation } from '../model/ids.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { Cost } from '../rpc/auth/authenticator.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import { Health } from '../rpc/server/health.js';
-import { Handlers, type RpcServer, type ServeOptions, type ServerFigures, sumFigures } from '../rpc/server/server.js';
-import { grpcWire, type Wire } from '../rpc/transport.js';
+import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
+import { Handlers } from '../rpc/server/service.js';
+import { grpcTransport, type Transport } from '../rpc/transport.js';
 import { StoreClient } from '../store/client/client.js';
-import type { ExchangeFigures } from './api/exchange-stream.js';
-import { type BurnLimits, type Limits, quotasOf } from './api/limits.js';
+import type { ExchangeStats } from './api/exchange-stream.js';
+import { type AdvanceLimits, callerQuotas, type QuotaLimits } from './api/limits.js';
 import { AllocService } from './api/service.js';
 import { DEFAULT_RAISE_AHEAD_MS } from './counters/preallocator.js';
 import type { AllocEvent } from './events.js';
@@ -25,50 +26,50 @@ import { pullOver } from './handoff/service.js';
 import { KnownStoresFile } from './known-stores.js';
 import { AllocNode } from './node.js';
 
-/** How long a clean stop may take until all sections have moved or been given back, in ms. */
-export const DRAIN_LIMIT_MS = 20_000;
+/** Time limit for a clean stop to hand off or release all sections. */
+const DRAIN_LIMIT_MS = 20_000;
 
 export interface AllocServerOptions {
   /** The name of this AllocSvr: 1 to 63 of [A-Za-z0-9._-], unique within the set. */
   readonly id: string;
-  /** `host:port` for clients; port 0 takes a free one. */
+  /** The `host:port` to listen on. Port 0 picks a free port. */
   readonly listen: string;
-  /** `host:port` that clients are told to dial; `listen` unless given. */
+  /** The `host:port` that clients should dial. Defaults to `listen`. */
   readonly advertise?: string;
   /** Failure domain; '' for none. */
   readonly zone: string;
   /** `host:port` of StoreSvrs, at least one. */
   readonly stores: readonly string[];
-  /** The cluster that it belongs to, 32 hex digits. Absent: the one it belonged to by its folder, else the first that answers. */
+  /** The cluster's id, 32 hex digits. Defaults to the id saved in `dataDir`, or else the first cluster that answers. */
   readonly clusterId?: string | undefined;
-  /** Absolute path of a folder of its own, where counters survive a clean stop. Absent: they do not. */
+  /** Absolute path of this AllocSvr's own folder. Without it, counters do not survive a clean stop. */
   readonly dataDir?: string;
-  /** The same, and not in a folder. */
+  /** Replaces the counters file in `dataDir` with other storage. */
   readonly saved?: SavedCounters;
-  /** Fixed by whoever spawned this process. Absent: drawn. */
+  /** Chosen by the supervisor that spawned this process. Defaults to a random one. */
   readonly incarnation?: Incarnation;
-  /** The pace of lease renewals, in ms; at most a quarter of the lease. */
+  /** Interval between lease renewals, at most a quarter of the lease. */
   readonly renewEveryMs: number;
-  /** How long one raise is to last at the recent rate, in ms. Default DEFAULT_RAISE_AHEAD_MS. */
+  /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number;
-  /** Every call is STRICT, whatever it says itself. Default false. */
+  /** Treats every call as STRICT. Defaults to false. */
   readonly isStrict?: boolean;
-  /** What each caller may take, and how fast a counter may be used up. Default: as much as they like, DEFAULT_BURN_LIMITS. */
-  readonly limits?: Limits & BurnLimits;
+  /** Caller quotas and advance limits. Defaults to no quotas and DEFAULT_ADVANCE_LIMITS. */
+  readonly limits?: QuotaLimits & AdvanceLimits;
   readonly clock: Clock;
-  /** How calls travel. Default: gRPC. */
-  readonly wire?: Wire | undefined;
+  /** Defaults to gRPC. */
+  readonly wire?: Transport | undefined;
   readonly random: Random;
   readonly observe: Observer<AllocEvent>;
-  /** This process must end: its incarnation was superseded, or it met a bug. */
+  /** Called when the process must exit because its incarnation was superseded or it hit a bug. */
   readonly onFatal: (error: unknown) => void;
   /** The program's version, for GetStatus. */
   readonly version?: string;
-  /** What this run asks somebody to look at; its composition root raises them. Default: one that stays empty. */
-  readonly alarms?: AlarmBoard;
+  /** The alarms that GetStatus reports. The daemon sets them. Defaults to an empty board. */
+  readonly alarms?: ActiveAlarms;
 }
 
-/** An AllocSvr: one run of one process, on one address. */
+/** A running AllocSvr: an AllocNode with its listener and its connections to stores and peers. */
 export class AllocServer {
   /** `host:port` that clients dial. */
   readonly address: string;
@@ -98,48 +99,15 @@ export class AllocServer {
   }
 
   /**
-   * Listens, registers, and resolves when it holds its first lease; waits for the StoreSvrs as long as it takes.
-   * Throws INVALID_ARGUMENT for a bad name or address, a port in use, or a pace that cannot keep the set's lease.
+   * Listens, registers and resolves with the first lease, however long the StoreSvrs take. Throws INVALID_ARGUMENT for
+   * a bad name or address, a port in use, or renewals that are too infrequent for the set's lease.
    */
   static async start(options: AllocServerOptions): Promise<AllocServer> {
-    const { clock, wire = grpcWire, random, observe, zone, renewEveryMs, onFatal } = options;
+    const { clock, wire = grpcTransport, isStrict = false, onFatal } = options;
     const id = parseAllocId(options.id);
     if (options.advertise !== undefined) splitAddress(options.advertise);
-    const { dataDir } = options;
-    const file = dataDir === undefined ? undefined : new KnownStoresFile(dataDir);
-    const known = await file?.read();
-    const store = new StoreClient({
-      endpoints: [...new Set([...(known?.stores ?? []), ...options.stores])],
-      clusterId: options.clusterId ?? known?.clusterId,
-      onStores: (found) => {
-        // Without it the next start begins with the stores of the config file: nothing that a full disk should end a process for.
-        file?.write(found).catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
-      },
-      clock,
-      random,
-      wire,
-    });
-    const incarnation = options.incarnation ?? parseIncarnation(random.id128());
-    const peers = new ChannelPool({ clock, wire, meantAt: (address) => ({ cluster: node.table?.clusterId, node: nameAt(node.table, address) }) });
-    const pull = pullOver(peers, { allocId: id, incarnation });
-    const saved = optional('saved', options.saved ?? (options.dataDir === undefined ? undefined : new CountersFile(options.dataDir, id)));
-    const { raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, isStrict = false } = options;
-    const limits = optional('limits', options.limits);
-    const node = new AllocNode({
-      id,
-      incarnation,
-      zone,
-      renewEveryMs,
-      raiseAheadMs,
-      store,
-      clock,
-      random,
-      observe,
-      onFatal,
-      pull,
-      ...saved,
-      ...limits,
-    });
+    const store = await connectToStores(options);
+    const { node, peers } = createNode(options, { id, store });
     const handlers = new Handlers({
       clock,
       onBug: onFatal,
@@ -151,19 +119,19 @@ export class AllocServer {
       clock,
       version: options.version ?? '',
       isStrict,
-      quotas: options.limits === undefined ? undefined : quotasOf(options.limits),
-      alarms: options.alarms ?? new AlarmBoard(),
+      quotas: options.limits === undefined ? undefined : callerQuotas(options.limits),
+      alarms: options.alarms ?? new ActiveAlarms(),
     });
     const health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing: () => node.isServingAt(clock.now()) });
-    // Listens BEFORE it registers: a port in use is a plain message, and never costs a former run its place.
+    // Listen BEFORE registering, so that a start that fails on a busy port does not supersede a running incarnation.
     const server = await listen(wire, { address: options.listen, services: [...service.services(handlers), health.service(handlers)], clock }, () =>
-      shut(node, store, peers),
+      closeAll(node, store, peers),
     );
     const address = options.advertise ?? server.address;
     const alloc = new AllocServer({ address, server, service, node, store, peers, health });
     try {
       if (isWildcard(address)) {
-        throw new SeqError('INVALID_ARGUMENT', `clients cannot dial ${address}: say with advertise which address they can`);
+        throw new SeqError('INVALID_ARGUMENT', `clients cannot dial ${address}: set advertise to an address that they can reach`);
       }
       await node.start({ address });
     } catch (error) {
@@ -173,63 +141,106 @@ export class AllocServer {
     return alloc;
   }
 
-  /** For metrics and probes; never call it to serve. */
+  /** For metrics and probes only. Never serve calls through it. */
   get node(): AllocNode {
     return this.#node;
   }
 
-  /** Counts a call that came in elsewhere, as AllocService.charge(). */
-  charge(payer: string, cost: Cost): void {
-    this.#service.charge(payer, cost);
+  /** Charges a call that arrived on another listener. See AllocService.charge(). */
+  charge(quotaKey: string, cost: Cost): void {
+    this.#service.charge(quotaKey, cost);
   }
 
-  /** What its streams have carried. */
-  get exchangeFigures(): Readonly<ExchangeFigures> {
-    return this.#service.exchangeFigures;
+  get exchangeStats(): Readonly<ExchangeStats> {
+    return this.#service.exchangeStats;
   }
 
-  /** What GetStatus answers. */
+  /** The reply to GetStatus. */
   status(): GetStatusResponse {
     return this.#service.status();
   }
 
-  /** By whom it serves, and on its way to the StoreSvrs and to its siblings. */
+  /** Counts incoming calls as well as outgoing calls to stores and peers. */
   get underWay(): UnderWay {
     return sumUnderWay([this.#service.underWay, this.#server.underWay, this.#store.underWay, this.#peers.underWay]);
   }
 
-  /** What the gates of its port have counted. */
-  get gateFigures(): ServerFigures {
-    return sumFigures([this.#server]);
+  /** Counts from the listener's connection and call limiters. */
+  get serverStats(): ServerStats {
+    return sumServerStats([this.#server]);
   }
 
   get incarnation(): Incarnation {
     return this.#node.incarnation;
   }
 
-  /** Hands its sections over to others while it serves on, gives back what nobody takes, and closes: within DRAIN_LIMIT_MS and a little. */
+  /** Hands off sections while still serving, releases the rest and closes. Takes at most about DRAIN_LIMIT_MS. */
   async drainAndStop(): Promise<void> {
     this.#health.close();
     await this.#node.drain({ withinMs: DRAIN_LIMIT_MS });
-    shut(this.#node, this.#store, this.#peers);
+    closeAll(this.#node, this.#store, this.#peers);
     this.#service.closeStreams();
     await this.#server.close();
   }
 
-  /** Ends at once, as a crash would: nothing is released. */
+  /** Stops immediately without releasing any section, like a crash. */
   cut(): void {
     this.#health.close();
-    shut(this.#node, this.#store, this.#peers);
+    closeAll(this.#node, this.#store, this.#peers);
     this.#server.cut();
   }
 }
 
-/** The AllocSvr that the table has at this address. */
+/** Dials the last known stores as well as the configured ones, and saves the stores that it discovers. */
+async function connectToStores(options: AllocServerOptions): Promise<StoreClient> {
+  const { dataDir, clock, random, observe, wire = grpcTransport } = options;
+  const file = dataDir === undefined ? undefined : new KnownStoresFile(dataDir);
+  const known = await file?.read();
+  return new StoreClient({
+    endpoints: [...new Set([...(known?.stores ?? []), ...options.stores])],
+    clusterId: options.clusterId ?? known?.clusterId,
+    onStores: (found) => {
+      // A full disk must not end the process here, because the next start can still use the configured stores.
+      file?.write(found).catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
+    },
+    clock,
+    random,
+    wire,
+  });
+}
+
+/** Creates the node and the connections over which it pulls counters from other AllocSvrs. */
+function createNode(
+  options: AllocServerOptions,
+  { id, store }: { readonly id: AllocId; readonly store: StoreClient },
+): { readonly node: AllocNode; readonly peers: ChannelPool } {
+  const { clock, wire = grpcTransport, random, observe, zone, renewEveryMs, onFatal, dataDir, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS } = options;
+  const incarnation = options.incarnation ?? parseIncarnation(random.id128());
+  const peers = new ChannelPool({ clock, wire, targetAt: (address) => ({ cluster: node.table?.clusterId, node: nameAt(node.table, address) }) });
+  const node: AllocNode = new AllocNode({
+    id,
+    incarnation,
+    zone,
+    renewEveryMs,
+    raiseAheadMs,
+    store,
+    clock,
+    random,
+    observe,
+    onFatal,
+    pull: pullOver(peers, { allocId: id, incarnation }),
+    ...optional('saved', options.saved ?? (dataDir === undefined ? undefined : new CountersFile(dataDir, id))),
+    ...optional('limits', options.limits),
+  });
+  return { node, peers };
+}
+
+/** Returns the id of the AllocSvr that the table lists at `address`. */
 function nameAt(table: RoutingTable | undefined, address: string): string | undefined {
   return table?.allocs.find((alloc) => alloc.address === address)?.id;
 }
 
-async function listen(wire: Wire, options: ServeOptions, onFailure: () => void): Promise<RpcServer> {
+async function listen(wire: Transport, options: ServeOptions, onFailure: () => void): Promise<RpcServer> {
   try {
     return await wire.serve(options);
   } catch (error) {
@@ -238,7 +249,7 @@ async function listen(wire: Wire, options: ServeOptions, onFailure: () => void):
   }
 }
 
-function shut(node: AllocNode, store: StoreClient, peers: ChannelPool): void {
+function closeAll(node: AllocNode, store: StoreClient, peers: ChannelPool): void {
   node.stop();
   store.close();
   peers.close();

@@ -3,18 +3,18 @@ import type { Epoch, SectionId, Seq, Slot } from '../model/ids.js';
 import type { CurrentSeq } from './counters/counters.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 
-/** A call for `count` numbers of one uid. */
-export interface Ask {
+/** A request for `count` numbers of one uid. */
+export interface AllocationRequest {
   readonly section: SectionId;
   readonly slot: Slot;
-  /** At least 1. */
+  /** At least 1. In a frame, 0 requests the current number. */
   readonly count: number;
-  /** The highest number that the caller has seen for the uid; 0: none. */
+  /** The highest number that the caller has seen for the uid, or 0 if none. */
   readonly floor: bigint;
 }
 
-/** Numbers handed out: [first, last], taken in `epoch` of their section. */
-export interface Taken {
+/** The numbers [first, last], handed out in `epoch` of their section. */
+export interface Allocation {
   readonly first: Seq;
   readonly last: Seq;
   readonly epoch: Epoch;
@@ -24,18 +24,18 @@ export interface Current extends CurrentSeq {
   readonly epoch: Epoch;
 }
 
-/** What a STRICT call rests on: for each of its sections the allocator whose ownership was confirmed after the call came, or why there is none. */
+/** Maps each section of a STRICT call to the allocator confirmed after the call arrived, or to an error. */
 export type Confirmed = ReadonlyMap<SectionId, SectionAllocator | SeqError>;
 
-/** Whoever waits for an answer, and until when. */
-export interface Patience {
-  /** On the clock's monotonic axis, in ms. */
+/** Limits how long a call waits: until its deadline, or until the caller cancels. */
+export interface WaitContext {
+  /** On the monotonic clock. */
   readonly deadlineMs: number;
   isCancelled(): boolean;
 }
 
-/** Tables that went to callers whose own was older, whole or as what changed since. */
-export interface RoutesTold {
+/** Counts the full tables and the deltas sent to callers with a stale table. */
+export interface RoutingUpdatesSent {
   wholeCount: number;
   deltaCount: number;
 }

@@ -1,119 +1,119 @@
 import { SeqError } from '../base/errors.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import type { Move } from './cluster-view.js';
-import { Reign, type ReignStatus } from './leader-term.js';
+import { ArbiterTerm, type ArbiterStatus } from './leader-term.js';
 import type { SectionLoad } from './load.js';
-import { type SectionRun, type Wish, wishToLevel, wishToMove } from './operator-requests.js';
-import type { Situation } from './planner-input.js';
-import { type Outlook, outlookOf } from './planner.js';
+import { type RequestedRange, type OperatorRequest, rebalanceRequest, moveRequest } from './operator-requests.js';
+import type { PlannerInput } from './planner-input.js';
+import { type PlanResult, previewStep } from './planner.js';
 import type { ArbiterOptions } from './port.js';
 
-/** What an operator wants done, and whether it is only to be said what that would be. */
-export interface WishOptions {
+/** Options of an operator request. A dry run returns the moves without proposing them. */
+export interface RequestOptions {
   readonly reason: string;
   readonly isDryRun?: boolean;
 }
 
 /**
- * The article's arbiter, as a role that the Raft leader plays: hears AllocSvrs by their renewals, gives the sections
- * of the silent to the living, but only after their lease is surely over. Everything that it knows of one term is in a
- * Reign and ends with it, so that nothing of a former term counts in a later one.
+ * The article's arbiter, a role of the Raft leader. It tracks AllocSvrs by their lease renewals and reassigns the
+ * sections of a silent one after its lease has certainly expired. All state lives in an ArbiterTerm, so nothing
+ * observed in one term counts in a later one.
  */
 export class Arbiter {
   readonly #options: ArbiterOptions;
-  /** Undefined while this node does not lead. */
-  #reign: Reign | undefined;
+  /** `undefined` while this node is not the leader. */
+  #term: ArbiterTerm | undefined;
 
   constructor(options: ArbiterOptions) {
     this.#options = options;
   }
 
-  /** This node leads and has applied an entry of its own term. */
+  /** Starts a new term. Call it when this node is the leader and has applied an entry of its own term. */
   lead(): void {
-    this.#reign?.end();
-    this.#reign = new Reign(this.#options);
-    this.#reign.wake();
+    this.#term?.end();
+    this.#term = new ArbiterTerm(this.#options);
+    this.#term.wake();
   }
 
-  /** This node no longer leads. */
+  /** Ends the term when this node loses leadership. */
   stop(): void {
-    this.#reign?.end();
-    this.#reign = undefined;
+    this.#term?.end();
+    this.#term = undefined;
   }
 
-  /** May a renewal of this run be answered now? Ask again after each wait. */
+  /** Whether a renewal of this incarnation may be granted now. Check again after every await. */
   mayRenew(incarnation: Incarnation): boolean {
-    return this.#reign?.mayRenew(incarnation) ?? false;
+    return this.#term?.mayRenew(incarnation) ?? false;
   }
 
-  /** A renewal of this run is being answered, in this very turn. `loads` and `unusedCount`: as LeaseAuthority has them. */
-  heard(incarnation: Incarnation, loads: readonly SectionLoad[] = [], unusedCount = 0n): void {
-    this.#reign?.heard(incarnation, loads, unusedCount);
+  /** Records a renewal. Call it in the turn that sends the reply. LeaseAuthority describes the arguments. */
+  recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[] = [], unusedCount = 0n): void {
+    this.#term?.recordRenewal(incarnation, loads, unusedCount);
   }
 
   heardMsAgo(incarnation: Incarnation): number | undefined {
-    return this.#reign?.heardMsAgo(incarnation);
+    return this.#term?.heardMsAgo(incarnation);
   }
 
-  /** Milliseconds until a run's lease is surely over; 0: it is. Undefined while this node does not lead. */
+  /** Time until the lease has certainly expired, or 0 if it has. `undefined` if this node is not the leader. */
   waitLeftMs(incarnation: Incarnation): number | undefined {
-    return this.#reign?.waitLeftMs(incarnation);
+    return this.#term?.waitLeftMs(incarnation);
   }
 
   callsPerSecond(incarnation: Incarnation): number {
-    return this.#reign?.callsPerSecond(incarnation) ?? 0;
+    return this.#term?.callsPerSecond(incarnation) ?? 0;
   }
 
-  /** Something changed: look in this turn and not at the next tick (DESIGN 3.3, speed comes from events). */
+  /** Evaluates the cluster now, so that a change does not wait for the next timer. */
   wake(): void {
-    this.#reign?.wake();
+    this.#term?.wake();
   }
 
-  /** Why nothing is decided, in words; undefined: nothing holds it back. */
-  get heldBy(): string | undefined {
-    return this.#reign?.heldBy;
+  /** Why decisions are blocked, or `undefined` if they are not. */
+  get blockedBy(): string | undefined {
+    return this.#term?.blockedBy;
   }
 
-  /** Undefined while this node does not lead. */
-  status(): ReignStatus | undefined {
-    return this.#reign?.status();
+  /** `undefined` if this node is not the leader. */
+  status(): ArbiterStatus | undefined {
+    return this.#term?.status();
   }
 
-  /** What plans rest on at this moment; undefined while this node does not lead. */
-  situation(): Situation | undefined {
-    return this.#reign?.situation();
+  /** The planner's current input, or `undefined` if this node is not the leader. */
+  plannerInput(): PlannerInput | undefined {
+    return this.#term?.plannerInput();
   }
 
-  /** What it would do now, were it not paused. Does nothing. Throws UNAVAILABLE while this node does not lead. */
-  plan(): Outlook {
-    return outlookOf(this.#leading().situation);
+  /** Previews the next step, ignoring a pause. Throws UNAVAILABLE if this node is not the leader. */
+  plan(): PlanResult {
+    return previewStep(this.#requireTerm().input);
   }
 
   /**
-   * These sections to one AllocSvr, as an operator wants it: also while paused. Resolves with all that is moved, once the first
-   * part is committed; the rest follows as `movesInFlightMax` allows. Rejects as `wishToMove` says, with UNAVAILABLE
-   * while this node does not lead or when the term ends first, with RESOURCE_EXHAUSTED when too many wait.
+   * Moves sections to one AllocSvr for an operator, even while paused. Resolves with all moves once the first batch is
+   * committed; the rest follows as `movesInFlightMax` allows. Rejects with the errors of `moveRequest`, UNAVAILABLE if
+   * this node is not or no longer the leader, or RESOURCE_EXHAUSTED if too many requests are queued.
    */
-  move(run: SectionRun, to: AllocId, { reason, isDryRun = false }: WishOptions): Promise<readonly Move[]> {
-    return this.#grant(wishToMove(run, to, reason), isDryRun);
+  move(range: RequestedRange, to: AllocId, { reason, isDryRun = false }: RequestOptions): Promise<readonly Move[]> {
+    return this.#submit(moveRequest(range, to, reason), isDryRun);
   }
 
-  /** Everybody level now, however little is out of it: also while paused, and under `primary-standby`. Resolves and rejects as `move`. */
-  rebalance({ reason, isDryRun = false }: WishOptions): Promise<readonly Move[]> {
-    return this.#grant(wishToLevel(reason), isDryRun);
+  /** Rebalances now, even for small differences, while paused, or with `primary-standby`. Settles like `move`. */
+  rebalance({ reason, isDryRun = false }: RequestOptions): Promise<readonly Move[]> {
+    return this.#submit(rebalanceRequest(reason), isDryRun);
   }
 
-  async #grant(wish: Wish, isDryRun: boolean): Promise<readonly Move[]> {
-    const { reign, situation } = this.#leading();
-    const moves = wish.all(situation);
-    if (!isDryRun && moves.length > 0) await reign.grant(wish);
+  async #submit(request: OperatorRequest, isDryRun: boolean): Promise<readonly Move[]> {
+    const { term, input } = this.#requireTerm();
+    const moves = request.all(input);
+    if (!isDryRun && moves.length > 0) await term.submit(request);
     return moves;
   }
 
-  #leading(): { readonly reign: Reign; readonly situation: Situation } {
-    const reign = this.#reign;
-    const situation = reign?.situation();
-    if (reign === undefined || situation === undefined) throw new SeqError('UNAVAILABLE', 'this node does not play the arbiter', { definite: true });
-    return { reign, situation };
+  #requireTerm(): { readonly term: ArbiterTerm; readonly input: PlannerInput } {
+    const term = this.#term;
+    const input = term?.plannerInput();
+    if (term === undefined || input === undefined) throw new SeqError('UNAVAILABLE', 'this node is not the arbiter', { definite: true });
+    return { term, input };
   }
 }

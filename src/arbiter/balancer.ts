@@ -1,196 +1,220 @@
 import { assert } from '../base/assert.js';
 import { type Incarnation, toSectionId } from '../model/ids.js';
-import { appendRun } from '../model/window.js';
-import type { Candidate, Holding, Move, SectionSpan } from './cluster-view.js';
+import { appendRange } from '../model/window.js';
+import type { Candidate, OwnedRange, Move, SectionRange } from './cluster-view.js';
 
-/** The heaviest and the lightest may differ by this part of an even share before a planned move is worth its pause. */
-export const IMBALANCE_MAX = 0.1;
-/** A plan is made better at most this often before it is carried out; mostly once is enough. */
+/**
+ * The tolerated gap between the heaviest and the lightest target, as a fraction of an even share. Moves pause their
+ * sections, so smaller gaps are left alone.
+ */
+const IMBALANCE_MAX = 0.1;
+/** Maximum rounds of improving a plan. One is usually enough. */
 const ROUNDS_MAX = 8;
-/** Sections that make up at least this part of what one has too much go first: few moves instead of many. */
+/** Sections that weigh at least the owner's surplus divided by this move first, which keeps moves few. */
 const BIG_PER_SURPLUS = 8;
 
-export interface Board {
-  /** What may move; it is where its holding says. */
-  readonly pieces: readonly Piece[];
-  /** What each one has besides, or is about to get. */
+/** A section is hot if it weighs at least an even share divided by this. Hot sections are placed first, one by one. */
+const HOT_PER_SHARE = 8;
+/** Calls per second that add 1 to a section's weight. An idle section weighs 1, because it needs an owner too. */
+export const CALLS_PER_WEIGHT = 100;
+/** Caps a section's weight whatever its owner reports, so that sums stay exact. */
+const WEIGHT_MAX = 1_000_000;
+
+/** Adjacent sections of equal weight within one owned range. */
+export interface WeightedRange extends SectionRange {
+  readonly owned: OwnedRange;
+  /** The weight per section, an integer of at least 1. */
+  readonly weight: number;
+}
+
+/** Weights of sections that are heavier than 1, in section order. */
+export type Weights = readonly (readonly [section: number, weight: number])[];
+
+/** An AllocSvr that may receive sections, with the weight that it owns or is about to receive. */
+export interface Target {
+  readonly to: Candidate;
+  weight: number;
+}
+
+/** A range and the AllocSvr that receives it. */
+export interface Assignment {
+  readonly range: WeightedRange;
+  readonly to: Candidate;
+}
+
+export interface BalanceInput {
+  /** The ranges that may move, each with its current owner. */
+  readonly ranges: readonly WeightedRange[];
+  /** Weight that cannot move or is already moving in, by incarnation. */
   readonly fixed: ReadonlyMap<Incarnation, number>;
-  /** Who is to have even shares. Whoever else holds pieces is to have none of them. */
-  readonly takers: readonly Candidate[];
-  /** Level what is worth it only for an operator. */
+  /** The AllocSvrs that get even shares. Any other owner loses all its movable ranges. */
+  readonly targets: readonly Candidate[];
+  /** Corrects even small differences, because an operator requested it. */
   readonly isForced: boolean;
 }
 
-/** Who has which pieces. */
-type Placement = ReadonlyMap<Incarnation, readonly Piece[]>;
+type Placement = ReadonlyMap<Incarnation, readonly WeightedRange[]>;
 
-/** A big section goes when most of it is too much (nearest), or only when all of it is (within). */
+/** A big section moves if at least half of it fits the surplus (`nearest`), or only if all of it does (`within`). */
 type Fit = 'nearest' | 'within';
 
 /**
- * Which pieces should move, so that all have about the same weight; empty when it is not worth it. Without loads these are
- * as few sections as there are. Carried out as a whole it is followed by an empty plan: the last round here has found none.
+ * Returns the moves that give all targets about the same weight, or none if the gain is too small. Without load data it
+ * moves the fewest sections possible. After all moves the next plan is empty, because the last round found no
+ * improvement.
  */
-export function level(board: Board): readonly Move[] {
-  let placement = startOf(board);
+export function rebalance(input: BalanceInput): readonly Move[] {
+  let placement = currentPlacement(input);
   for (let round = 0; round < ROUNDS_MAX; round += 1) {
-    const better = levelOnce(board, placement, 'nearest') ?? levelOnce(board, placement, 'within');
+    const better = rebalanceOnce(input, placement, 'nearest') ?? rebalanceOnce(input, placement, 'within');
     if (better === undefined) break;
     placement = better;
   }
-  return joined(
-    board.takers.flatMap((to) =>
+  return mergeAdjacent(
+    input.targets.flatMap((to) =>
       (placement.get(to.incarnation) ?? [])
-        .filter(({ holding }) => holding.holder !== to.incarnation)
+        .filter(({ owned }) => owned.ownerIncarnation !== to.incarnation)
         .map(({ firstSection, sectionCount }) => ({ firstSection, sectionCount, to })),
     ),
   );
 }
 
-function startOf({ pieces, takers }: Board): Placement {
-  const placement = new Map<Incarnation, Piece[]>(takers.map(({ incarnation }) => [incarnation, []]));
-  for (const piece of pieces) {
-    const { holder } = piece.holding;
-    if (holder === undefined) continue;
-    const own = placement.get(holder);
-    if (own === undefined) placement.set(holder, [piece]);
-    else own.push(piece);
+function currentPlacement({ ranges, targets }: BalanceInput): Placement {
+  const placement = new Map<Incarnation, WeightedRange[]>(targets.map(({ incarnation }) => [incarnation, []]));
+  for (const range of ranges) {
+    const { ownerIncarnation } = range.owned;
+    if (ownerIncarnation === undefined) continue;
+    const own = placement.get(ownerIncarnation);
+    if (own === undefined) placement.set(ownerIncarnation, [range]);
+    else own.push(range);
   }
   return placement;
 }
 
-/** Undefined: nothing is gained. */
-function levelOnce({ takers: candidates, fixed, isForced }: Board, placement: Placement, fit: Fit): Placement | undefined {
-  const weights = new Map([...placement].map(([at, pieces]) => [at, (fixed.get(at) ?? 0) + weightOf(pieces)]));
-  const takers = candidates.map((to): Taker => ({ to, weight: weights.get(to.incarnation) ?? 0 }));
+/** Returns a better placement, or `undefined` if this round finds none. */
+function rebalanceOnce({ targets: candidates, fixed, isForced }: BalanceInput, placement: Placement, fit: Fit): Placement | undefined {
+  const weights = new Map([...placement].map(([at, ranges]) => [at, (fixed.get(at) ?? 0) + weightOf(ranges)]));
+  const targets = candidates.map((to): Target => ({ to, weight: weights.get(to.incarnation) ?? 0 }));
   const total = [...weights.values()].reduce((sum, weight) => sum + weight, 0);
-  const shares = sharesOf(takers, total);
-  const isMisplaced = [...placement].some(([at, pieces]) => !shares.has(at) && pieces.length > 0);
-  const worthMore = Math.max(1, isForced ? 0 : (total / takers.length) * IMBALANCE_MAX);
-  const before = spreadOf(takers);
-  if (!isMisplaced && before.spread <= worthMore) return undefined;
+  const shares = evenShares(targets, total);
+  const isMisplaced = [...placement].some(([at, ranges]) => !shares.has(at) && ranges.length > 0);
+  const tolerance = Math.max(1, isForced ? 0 : (total / targets.length) * IMBALANCE_MAX);
+  const before = spreadOf(targets);
+  if (!isMisplaced && before.spread <= tolerance) return undefined;
 
-  const next = new Map<Incarnation, Piece[]>();
-  const surplus: Piece[] = [];
-  for (const [at, pieces] of placement) {
-    const split = shed(pieces, (weights.get(at) ?? 0) - (shares.get(at) ?? 0), fit);
-    for (const piece of split.surplus) surplus.push(piece);
+  const next = new Map<Incarnation, WeightedRange[]>();
+  const surplus: WeightedRange[] = [];
+  for (const [at, ranges] of placement) {
+    const split = takeSurplus(ranges, (weights.get(at) ?? 0) - (shares.get(at) ?? 0), fit);
+    for (const range of split.surplus) surplus.push(range);
     next.set(at, [...split.kept]);
     weights.set(at, (weights.get(at) ?? 0) - weightOf(split.surplus));
   }
   if (surplus.length === 0) return undefined;
-  for (const taker of takers) taker.weight = weights.get(taker.to.incarnation) ?? 0;
-  for (const { piece, to } of deal(surplus.sort(bySection), takers)) next.get(to.incarnation)?.push(piece);
-  const after = spreadOf(takers);
-  const isBetter = isMisplaced || (after.most <= before.most && before.spread - after.spread >= Math.max(1, worthMore / 2));
+  for (const target of targets) target.weight = weights.get(target.to.incarnation) ?? 0;
+  for (const { range, to } of assign(surplus.sort(bySection), targets)) next.get(to.incarnation)?.push(range);
+  const after = spreadOf(targets);
+  const isBetter = isMisplaced || (after.most <= before.most && before.spread - after.spread >= Math.max(1, tolerance / 2));
   return isBetter ? next : undefined;
 }
 
-/** An even share of `total` for each; what does not divide stays with those who have the most, of equals in turn by zone. */
-function sharesOf(takers: readonly Taker[], total: number): ReadonlyMap<Incarnation, number> {
-  const rankInZone = new Map<Taker, number>();
+/** Splits `total` evenly. The remainder stays with the heaviest targets; ties alternate between zones. */
+function evenShares(targets: readonly Target[], total: number): ReadonlyMap<Incarnation, number> {
+  const rankInZone = new Map<Target, number>();
   const zoneSizes = new Map<string, number>();
-  const inOrder = [...takers].sort(byId);
-  for (const taker of inOrder) {
-    const rank = zoneSizes.get(taker.to.zone) ?? 0;
-    zoneSizes.set(taker.to.zone, rank + 1);
-    rankInZone.set(taker, rank);
+  const inOrder = [...targets].sort(byId);
+  for (const target of inOrder) {
+    const rank = zoneSizes.get(target.to.zone) ?? 0;
+    zoneSizes.set(target.to.zone, rank + 1);
+    rankInZone.set(target, rank);
   }
-  const rank = (taker: Taker): number => rankInZone.get(taker) ?? 0;
+  const rank = (target: Target): number => rankInZone.get(target) ?? 0;
   const heaviest = inOrder.sort((one, other) => other.weight - one.weight || rank(one) - rank(other) || byId(one, other));
   const share = Math.floor(total / heaviest.length);
-  return new Map(heaviest.map(({ to }, place) => [to.incarnation, share + (place < total % heaviest.length ? 1 : 0)]));
+  return new Map(heaviest.map(({ to }, index) => [to.incarnation, share + (index < total % heaviest.length ? 1 : 0)]));
 }
 
-/** Takes a surplus from one owner's pieces: the biggest that fit, then from its end, so that the rest stays long runs. */
-function shed(pieces: readonly Piece[], surplusMax: number, fit: Fit): { readonly kept: readonly Piece[]; readonly surplus: readonly Piece[] } {
-  if (surplusMax <= 0) return { kept: pieces, surplus: [] };
-  const isBig = ({ weight }: Piece): boolean => weight > 1 && weight * BIG_PER_SURPLUS >= surplusMax;
-  const kept: Piece[] = [];
-  const surplus: Piece[] = [];
+/** Takes an owner's surplus: first the biggest sections that fit, then from the end, which keeps ranges long. */
+function takeSurplus(
+  ranges: readonly WeightedRange[],
+  surplusMax: number,
+  fit: Fit,
+): { readonly kept: readonly WeightedRange[]; readonly surplus: readonly WeightedRange[] } {
+  if (surplusMax <= 0) return { kept: ranges, surplus: [] };
+  const isBig = ({ weight }: WeightedRange): boolean => weight > 1 && weight * BIG_PER_SURPLUS >= surplusMax;
+  const kept: WeightedRange[] = [];
+  const surplus: WeightedRange[] = [];
   let left = surplusMax;
-  const take = (piece: Piece, rest = 0): void => {
-    const taken = Math.max(0, Math.min(piece.sectionCount, Math.floor(left / piece.weight + rest)));
-    const stays = piece.sectionCount - taken;
-    if (taken > 0) surplus.push(part(piece, { offset: stays, sectionCount: taken }));
-    if (stays > 0) kept.push(part(piece, { offset: 0, sectionCount: stays }));
-    left -= taken * piece.weight;
+  const take = (range: WeightedRange, rest = 0): void => {
+    const taken = Math.max(0, Math.min(range.sectionCount, Math.floor(left / range.weight + rest)));
+    const stays = range.sectionCount - taken;
+    if (taken > 0) surplus.push(slice(range, { offset: stays, sectionCount: taken }));
+    if (stays > 0) kept.push(slice(range, { offset: 0, sectionCount: stays }));
+    left -= taken * range.weight;
   };
-  const inOrder = [...pieces].sort(bySection);
-  for (const piece of inOrder.filter(isBig).flatMap(singles).sort(heaviestFirst)) take(piece, fit === 'nearest' ? 0.5 : 0);
-  for (const piece of inOrder.filter((each) => !isBig(each)).toReversed()) take(piece);
+  const inOrder = [...ranges].sort(bySection);
+  for (const range of inOrder.filter(isBig).flatMap(singleSections).sort(heaviestFirst)) take(range, fit === 'nearest' ? 0.5 : 0);
+  for (const range of inOrder.filter((each) => !isBig(each)).toReversed()) take(range);
   return { kept, surplus };
 }
 
-function spreadOf(takers: readonly Taker[]): { readonly most: number; readonly spread: number } {
-  const weights = takers.map(({ weight }) => weight);
+function spreadOf(targets: readonly Target[]): { readonly most: number; readonly spread: number } {
+  const weights = targets.map(({ weight }) => weight);
   const most = Math.max(...weights);
   return { most, spread: most - Math.min(...weights) };
 }
 
-/** One who may be given sections, and the weight of what it has or is about to get. */
-export interface Taker {
-  readonly to: Candidate;
-  weight: number;
-}
-
-/** Sections of one piece, and who gets them. */
-export interface Dealt {
-  readonly piece: Piece;
-  readonly to: Candidate;
-}
-
-/** A section that is heavier than an even share divided by this is placed by itself, before all others. */
-const HEAVY_PER_SHARE = 8;
-
 /**
- * Deals pieces out, so that all are as level as they can be: who has least gets most, and of equals the one whose zone has
- * least. So the share of a zone follows the number of its takers. In runs as long as can be. The takers' weights grow.
+ * Distributes ranges as evenly as possible, keeps them long, and adds their weight to the targets. The lightest target
+ * receives most. Ties go to the lightest zone, so a zone's share follows its number of targets.
  */
-export function deal(pieces: readonly Piece[], takers: readonly Taker[]): readonly Dealt[] {
-  assert(takers.length > 0, 'somebody takes what is dealt');
-  const share = (weightOf(pieces) + takers.reduce((sum, { weight }) => sum + weight, 0)) / takers.length;
-  const isHeavy = ({ weight }: Piece): boolean => weight > 1 && weight * HEAVY_PER_SHARE >= share;
-  const heavy = pieces.filter(isHeavy).flatMap(singles).sort(heaviestFirst);
-  const light = pieces.filter((piece) => !isHeavy(piece));
-  return [...dealHeavy(heavy, takers), ...dealLight(light, takers)];
+export function assign(ranges: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+  assert(targets.length > 0, 'there is at least one target');
+  const share = (weightOf(ranges) + targets.reduce((sum, { weight }) => sum + weight, 0)) / targets.length;
+  const isHot = ({ weight }: WeightedRange): boolean => weight > 1 && weight * HOT_PER_SHARE >= share;
+  const hot = ranges.filter(isHot).flatMap(singleSections).sort(heaviestFirst);
+  const cold = ranges.filter((range) => !isHot(range));
+  return [...assignHot(hot, targets), ...assignCold(cold, targets)];
 }
 
-/** The heaviest first, each to whoever has least then. */
-function dealHeavy(sections: readonly Piece[], takers: readonly Taker[]): readonly Dealt[] {
-  const zones = new Zones(takers);
-  return sections.map((piece) => {
-    const taker = takers.reduce((best, other) => (zones.compare(other, best) < 0 ? other : best));
-    taker.weight += piece.weight;
-    zones.add(taker.to.zone, piece.weight);
-    return { piece, to: taker.to };
+/** Gives each section, heaviest first, to the target that is lightest at that point. */
+function assignHot(sections: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+  const zones = new Zones(targets);
+  return sections.map((range) => {
+    const target = targets.reduce((best, other) => (zones.compare(other, best) < 0 ? other : best));
+    target.weight += range.weight;
+    zones.add(target.to.zone, range.weight);
+    return { range, to: target.to };
   });
 }
 
-/** In section order, each taker until its quota is full: a section goes where its middle falls, so errors do not add up. */
-function dealLight(pieces: readonly Piece[], takers: readonly Taker[]): readonly Dealt[] {
-  const quotas = quotasOf(takers, weightOf(pieces));
-  const placed: Dealt[] = [];
-  let turn = 0;
-  let dealt = 0;
-  let full = quotas[0]?.quota ?? 0;
-  for (const piece of pieces) {
+/**
+ * Fills each target's share in section order. A section goes where its midpoint falls, so rounding errors do not add
+ * up.
+ */
+function assignCold(ranges: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+  const shares = targetShares(targets, weightOf(ranges));
+  const placed: Assignment[] = [];
+  let index = 0;
+  let assigned = 0;
+  let full = shares[0]?.share ?? 0;
+  for (const range of ranges) {
     let offset = 0;
-    while (offset < piece.sectionCount) {
-      const current = quotas[turn];
-      assert(current !== undefined, 'the quotas add up to what is dealt');
-      const left = piece.sectionCount - offset;
-      const isLast = turn === quotas.length - 1;
-      const fitting = isLast ? left : Math.min(left, Math.max(0, Math.floor((full - dealt) / piece.weight + 0.5)));
+    while (offset < range.sectionCount) {
+      const current = shares[index];
+      assert(current !== undefined, 'the shares add up to the assigned weight');
+      const left = range.sectionCount - offset;
+      const isLast = index === shares.length - 1;
+      const fitting = isLast ? left : Math.min(left, Math.max(0, Math.floor((full - assigned) / range.weight + 0.5)));
       if (fitting > 0) {
-        placed.push({ piece: part(piece, { offset, sectionCount: fitting }), to: current.taker.to });
-        current.taker.weight += fitting * piece.weight;
-        dealt += fitting * piece.weight;
+        placed.push({ range: slice(range, { offset, sectionCount: fitting }), to: current.target.to });
+        current.target.weight += fitting * range.weight;
+        assigned += fitting * range.weight;
         offset += fitting;
       }
-      if (offset < piece.sectionCount) {
-        turn += 1;
-        full += quotas[turn]?.quota ?? 0;
+      if (offset < range.sectionCount) {
+        index += 1;
+        full += shares[index]?.share ?? 0;
       }
     }
   }
@@ -198,26 +222,26 @@ function dealLight(pieces: readonly Piece[], takers: readonly Taker[]): readonly
 }
 
 /**
- * How much of `total` each one gets, whole numbers. Who has more than an even share keeps it and gets nothing; the others
- * share what is left. The same view always makes the same quotas: ties go by zone, then by id.
+ * Splits `total` among the targets in whole numbers. A target above an even share keeps its weight and receives
+ * nothing. Ties are broken by zone, then by id, so the result is deterministic.
  */
-export function quotasOf(takers: readonly Taker[], total: number): readonly { readonly taker: Taker; readonly quota: number }[] {
-  const filled = [...takers].sort((one, other) => one.weight - other.weight || byId(one, other));
+function targetShares(targets: readonly Target[], total: number): readonly { readonly target: Target; readonly share: number }[] {
+  const filled = [...targets].sort((one, other) => one.weight - other.weight || byId(one, other));
   let sum = filled.reduce((all, { weight }) => all + weight, total);
   while ((filled.at(-1)?.weight ?? 0) > Math.floor(sum / filled.length)) sum -= filled.pop()?.weight ?? 0;
-  const level = Math.floor(sum / filled.length);
-  const zones = new Zones(takers);
-  for (const { to, weight } of filled) zones.add(to.zone, level - weight);
+  const evenWeight = Math.floor(sum / filled.length);
+  const zones = new Zones(targets);
+  for (const { to, weight } of filled) zones.add(to.zone, evenWeight - weight);
   const extra = zones.leastFirst(filled, sum % filled.length);
-  return filled.map((taker) => ({ taker, quota: level + (extra.has(taker) ? 1 : 0) - taker.weight }));
+  return filled.map((target) => ({ target, share: evenWeight + (extra.has(target) ? 1 : 0) - target.weight }));
 }
 
-/** How loaded each zone is, per taker in it. */
+/** Tracks the average weight per target in each zone. */
 class Zones {
   readonly #zones = new Map<string, { weight: number; count: number }>();
 
-  constructor(takers: readonly Taker[]) {
-    for (const { to, weight } of takers) {
+  constructor(targets: readonly Target[]) {
+    for (const { to, weight } of targets) {
       const zone = this.#zones.get(to.zone) ?? { weight: 0, count: 0 };
       this.#zones.set(to.zone, { weight: zone.weight + weight, count: zone.count + 1 });
     }
@@ -228,24 +252,24 @@ class Zones {
     if (known !== undefined) known.weight += weight;
   }
 
-  /** The least loaded first; of equals the one in the least loaded zone. */
-  compare(one: Taker, other: Taker): number {
+  /** Orders targets by weight, then by the load of their zone. */
+  compare(one: Target, other: Target): number {
     return one.weight - other.weight || this.#load(one.to.zone) - this.#load(other.to.zone) || byId(one, other);
   }
 
-  /** Picks `count` of equally loaded takers for 1 each, always in the zone that has least by then. */
-  leastFirst(takers: readonly Taker[], count: number): ReadonlySet<Taker> {
-    const waiting = new Map<string, Taker[]>(takers.map(({ to }) => [to.zone, []]));
-    for (const taker of takers) waiting.get(taker.to.zone)?.push(taker);
+  /** Picks `count` equally loaded targets for one extra unit each, always from the currently lightest zone. */
+  leastFirst(targets: readonly Target[], count: number): ReadonlySet<Target> {
+    const waiting = new Map<string, Target[]>(targets.map(({ to }) => [to.zone, []]));
+    for (const target of targets) waiting.get(target.to.zone)?.push(target);
     const names = [...waiting.keys()].sort();
-    const picked = new Set<Taker>();
+    const picked = new Set<Target>();
     while (picked.size < count) {
       const zone = names
         .filter((name) => waiting.get(name)?.length !== 0)
         .reduce((best, name) => (this.#load(name) < this.#load(best) ? name : best));
-      const taker = waiting.get(zone)?.shift();
-      assert(taker !== undefined, 'there are more takers than extras');
-      picked.add(taker);
+      const target = waiting.get(zone)?.shift();
+      assert(target !== undefined, 'there are more targets than extra units');
+      picked.add(target);
       this.add(zone, 1);
     }
     return picked;
@@ -257,34 +281,19 @@ class Zones {
   }
 }
 
-export function byId(one: Taker, other: Taker): number {
+function byId(one: Target, other: Target): number {
   return one.to.id < other.to.id ? -1 : 1;
 }
 
-export function singles(piece: Piece): readonly Piece[] {
-  if (piece.sectionCount === 1) return [piece];
-  return Array.from({ length: piece.sectionCount }, (_, offset) => part(piece, { offset, sectionCount: 1 }));
+function singleSections(range: WeightedRange): readonly WeightedRange[] {
+  if (range.sectionCount === 1) return [range];
+  return Array.from({ length: range.sectionCount }, (_, offset) => slice(range, { offset, sectionCount: 1 }));
 }
 
-/** Of equals the last one, so that what is left stays one run. */
-export function heaviestFirst(one: Piece, other: Piece): number {
+/** Orders by descending weight. Ties put the later section first, so the sections that stay remain one range. */
+function heaviestFirst(one: WeightedRange, other: WeightedRange): number {
   return other.weight - one.weight || other.firstSection - one.firstSection;
 }
-
-/** Calls per second that weigh as much as a section as such: one that nobody calls must be placed too. */
-export const CALLS_PER_WEIGHT = 100;
-/** No section weighs more, whatever its owner says: sums of weights stay exact. */
-const WEIGHT_MAX = 1_000_000;
-
-/** Neighbouring sections of one holding that weigh the same. */
-export interface Piece extends SectionSpan {
-  readonly holding: Holding;
-  /** Of each of its sections: a whole number, at least 1. */
-  readonly weight: number;
-}
-
-/** Weights of sections that are heavier than 1, in section order. */
-export type Weights = readonly (readonly [section: number, weight: number])[];
 
 export function weightsOf(loads: Iterable<readonly [number, number]>): Weights {
   const weights: (readonly [number, number])[] = [];
@@ -295,20 +304,20 @@ export function weightsOf(loads: Iterable<readonly [number, number]>): Weights {
   return weights.sort(([one], [other]) => one - other);
 }
 
-/** The holdings, cut where the weight of a section changes. */
-export function piecesOf(holdings: readonly Holding[], weights: Weights): readonly Piece[] {
-  const pieces: Piece[] = [];
-  let place = 0;
-  for (const holding of holdings) {
-    const end = holding.firstSection + holding.sectionCount;
+/** Splits the owned ranges wherever the weight per section changes. */
+export function weightedRangesOf(ownedRanges: readonly OwnedRange[], weights: Weights): readonly WeightedRange[] {
+  const ranges: WeightedRange[] = [];
+  let index = 0;
+  for (const owned of ownedRanges) {
+    const end = owned.firstSection + owned.sectionCount;
     const add = (from: number, to: number, weight: number): void => {
-      const last = pieces.at(-1);
-      if (last?.holding === holding && last.weight === weight) pieces[pieces.length - 1] = { ...last, sectionCount: last.sectionCount + to - from };
-      else if (to > from) pieces.push({ holding, firstSection: toSectionId(from), sectionCount: to - from, weight });
+      const last = ranges.at(-1);
+      if (last?.owned === owned && last.weight === weight) ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + to - from };
+      else if (to > from) ranges.push({ owned, firstSection: toSectionId(from), sectionCount: to - from, weight });
     };
-    let next: number = holding.firstSection;
-    for (; ; place += 1) {
-      const [section, weight] = weights[place] ?? [Number.POSITIVE_INFINITY, 1];
+    let next: number = owned.firstSection;
+    for (; ; index += 1) {
+      const [section, weight] = weights[index] ?? [Number.POSITIVE_INFINITY, 1];
       if (section >= end) break;
       if (section < next) continue;
       add(next, section, 1);
@@ -317,38 +326,38 @@ export function piecesOf(holdings: readonly Holding[], weights: Weights): readon
     }
     add(next, end, 1);
   }
-  return pieces;
+  return ranges;
 }
 
-export function weightOf(pieces: readonly Piece[]): number {
-  return pieces.reduce((sum, { sectionCount, weight }) => sum + sectionCount * weight, 0);
+export function weightOf(ranges: readonly WeightedRange[]): number {
+  return ranges.reduce((sum, { sectionCount, weight }) => sum + sectionCount * weight, 0);
 }
 
-/** `sectionCount` of its sections, from `offset` on. */
-export function part(piece: Piece, { offset, sectionCount }: { offset: number; sectionCount: number }): Piece {
-  if (sectionCount === piece.sectionCount) return piece;
-  return { holding: piece.holding, weight: piece.weight, firstSection: toSectionId(piece.firstSection + offset), sectionCount };
+/** Returns `sectionCount` sections of the range, starting at `offset`. */
+export function slice(range: WeightedRange, { offset, sectionCount }: { offset: number; sectionCount: number }): WeightedRange {
+  if (sectionCount === range.sectionCount) return range;
+  return { owned: range.owned, weight: range.weight, firstSection: toSectionId(range.firstSection + offset), sectionCount };
 }
 
-/** In section order; neighbours that go to the same run are one move, so that the table stays short. */
-export function joined(moves: readonly Move[]): readonly Move[] {
-  const runs: Move[] = [];
-  for (const move of [...moves].sort(bySection)) appendRun(runs, move, (one, other) => one.to.incarnation === other.to.incarnation);
-  return runs;
+/** Sorts moves by section and merges adjacent ones with the same target, which keeps the routing table short. */
+export function mergeAdjacent(moves: readonly Move[]): readonly Move[] {
+  const merged: Move[] = [];
+  for (const move of [...moves].sort(bySection)) appendRange(merged, move, (one, other) => one.to.incarnation === other.to.incarnation);
+  return merged;
 }
 
-/** The first `sectionCountMax` sections of them. */
-export function bounded<Span extends SectionSpan>(spans: readonly Span[], sectionCountMax: number): readonly Span[] {
-  const first: Span[] = [];
+/** Truncates the ranges to their first `sectionCountMax` sections. */
+export function limitSections<Range extends SectionRange>(ranges: readonly Range[], sectionCountMax: number): readonly Range[] {
+  const first: Range[] = [];
   let left = sectionCountMax;
-  for (const span of spans) {
+  for (const range of ranges) {
     if (left < 1) break;
-    first.push(span.sectionCount <= left ? span : { ...span, sectionCount: left });
-    left -= span.sectionCount;
+    first.push(range.sectionCount <= left ? range : { ...range, sectionCount: left });
+    left -= range.sectionCount;
   }
   return first;
 }
 
-export function bySection(one: SectionSpan, other: SectionSpan): number {
+export function bySection(one: SectionRange, other: SectionRange): number {
   return one.firstSection - other.firstSection;
 }

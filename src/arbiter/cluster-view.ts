@@ -3,7 +3,7 @@ import type { LeaseTerms } from '../model/lease.js';
 import type { Policy } from '../model/policy.js';
 import type { Version } from '../model/version.js';
 
-/** An AllocSvr that is registered, and its newest run. */
+/** A registered AllocSvr and its newest incarnation. */
 export interface Candidate {
   readonly id: AllocId;
   readonly incarnation: Incarnation;
@@ -11,66 +11,65 @@ export interface Candidate {
 }
 
 /** Neighbouring sections. */
-export interface SectionSpan {
+export interface SectionRange {
   readonly firstSection: SectionId;
   /** At least 1. */
   readonly sectionCount: number;
 }
 
-/** Neighbouring sections that one run holds. */
-export interface Holding extends SectionSpan {
-  /** The run that holds them, newest or superseded; undefined: nobody does. */
-  readonly holder: Incarnation | undefined;
-  /** The AllocSvr of that run. */
-  readonly holderId: AllocId | undefined;
-  /** The run that a planned move is to bring them to; undefined: none is under way. */
+/** Adjacent sections with the same owner and state. */
+export interface OwnedRange extends SectionRange {
+  /** The owner, which may be superseded. `undefined` if the sections are unassigned. */
+  readonly ownerIncarnation: Incarnation | undefined;
+  readonly ownerId: AllocId | undefined;
+  /** The target of a planned move, or `undefined` if none is in progress. */
   readonly next: Incarnation | undefined;
-  /** While nobody holds them: who has the counters that the next owner may install. */
-  readonly heir: AllocId | undefined;
-  /** An operator wants them to stay where they are; whoever has them may still be lost, or drained. */
+  /** For unassigned sections, the AllocSvr that has the counters which the next owner may install. */
+  readonly counterHolder: AllocId | undefined;
+  /** Rebalancing skips pinned sections. They still move if their owner fails or drains. */
   readonly isPinned: boolean;
 }
 
 /** The committed state as the planner sees it, under one leader. */
 export interface ClusterView {
-  /** The leader's term: a decision made on this view counts only in it. */
+  /** The leader's term. A decision based on this view is valid only in that term. */
   readonly term: number;
   readonly version: Version;
   readonly lease: LeaseTerms;
-  /** Which lease it is: grows with each change. */
+  /** Increases with every change of the lease terms. */
   readonly leaseNumber: number;
-  /** How long to wait for a lease to be surely over, in ms. */
+  /** The time after a renewal by which the lease has certainly expired. */
   readonly waitMs: number;
   readonly policy: Policy;
   /** AllocSvrs that may be given sections, in id order. */
   readonly allocs: readonly Candidate[];
   /** AllocSvrs that are about to stop, in id order. */
   readonly draining: readonly Candidate[];
-  /** Runs that were seen to end: nothing of them is waited for. */
+  /** Incarnations whose exit was reported. The arbiter does not wait for their leases. */
   readonly dead: ReadonlySet<Incarnation>;
-  /** In section order, covering the set. */
-  readonly holdings: readonly Holding[];
+  /** Covers the whole set, in section order. */
+  readonly ownedRanges: readonly OwnedRange[];
 }
 
-/** Sections for one run of an AllocSvr. */
-export interface Move extends SectionSpan {
+/** A range and the incarnation that should receive it. */
+export interface Move extends SectionRange {
   readonly to: Candidate;
 }
 
-/** Sections that are to change their owner together, for one reason. */
+/** Sections that change owner together, for one reason. */
 export interface Plan {
   /** In section order, each section at most once. */
   readonly moves: readonly Move[];
-  /** For people: it begins with one of a few fixed words (reasons.ts). Empty when there are no moves. */
+  /** A sentence for the audit trail (see reasons.ts). Empty if there are no moves. */
   readonly reason: string;
 }
 
 export const NO_PLAN: Plan = { moves: [], reason: '' };
 
-/** How busy sections are, in calls a second; one that is not in it is idle. */
+/** Calls per second by section. Idle sections are absent. */
 export type LoadMap = ReadonlyMap<SectionId, number>;
 
-/** Sections in all of them. */
-export function sectionsIn(spans: readonly SectionSpan[]): number {
-  return spans.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
+/** Counts the sections of all ranges. */
+export function sectionsIn(ranges: readonly SectionRange[]): number {
+  return ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
 }

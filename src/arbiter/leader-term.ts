@@ -3,34 +3,35 @@ import { messageOf, SeqError } from '../base/errors.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { LeaseWait, waitMsOf } from '../model/lease.js';
 import type { ClusterView } from './cluster-view.js';
-import { type Brake, brakeOf, Health } from './liveness.js';
-import { Loads, type SectionLoad } from './load.js';
-import { type Wish, Wishes } from './operator-requests.js';
-import { Rhythm } from './pacer.js';
-import { type Situation, Survey } from './planner-input.js';
-import { nextStep, REASONS, type Step } from './planner.js';
+import { type MassFailure, detectMassFailure, Liveness } from './liveness.js';
+import { LoadTracker, type SectionLoad } from './load.js';
+import { type OperatorRequest, OperatorRequestQueue } from './operator-requests.js';
+import { RebalancePacer } from './pacer.js';
+import { type PlannerInput, PlacementIndex } from './planner-input.js';
+import { nextStep, type Step } from './planner.js';
 import type { ArbiterOptions, Decision } from './port.js';
+import { REASONS } from './reasons.js';
 
-/** The longest time between two looks, in ms. */
-const LOOK_EVERY_MS = 500;
-/** Rest after a decision, in ms. After each that came to nothing it doubles, up to the longest: nothing may spin. */
+/** The longest time between two evaluations. */
+const EVALUATE_EVERY_MS = 500;
+/** The pause after a decision. It doubles with each consecutive refusal, so the arbiter cannot spin. */
 const DECIDED_PAUSE_MS = 5;
 const REFUSED_PAUSE_MAX_MS = 1_000;
-/** What holds decisions back is said again after this time, in ms. */
-const HELD_AGAIN_MS = 60_000;
+/** How often a lasting block is reported again. */
+const REPORT_BLOCKED_EVERY_MS = 60_000;
 
-/** What one leader's arbiter knows and does, for people. */
-export interface ReignStatus {
-  /** Why something is left alone that would be done otherwise; undefined: nothing holds it back. */
-  readonly heldBy: string | undefined;
-  readonly brake: Brake | undefined;
+/** The arbiter's state, for operators. */
+export interface ArbiterStatus {
+  /** Why decisions are blocked, or `undefined` if they are not. */
+  readonly blockedBy: string | undefined;
+  readonly massFailure: MassFailure | undefined;
   readonly isPaused: boolean;
-  /** Sections on their way by planned moves. */
+  /** Sections with a planned move in progress. */
   readonly movingCount: number;
-  /** Applied under this leader, and those that came to nothing. */
+  /** Decisions applied in this term. */
   readonly decisionCount: number;
   readonly refusedCount: number;
-  /** Newest runs, in id order. */
+  /** The newest incarnation of each AllocSvr, in id order. */
   readonly heard: readonly {
     readonly id: AllocId;
     readonly incarnation: Incarnation;
@@ -40,84 +41,88 @@ export interface ReignStatus {
   }[];
 }
 
-type Deed = Omit<Extract<Step, { kind: 'assign' | 'planMove' }>, 'kind'> & { readonly kind: 'assign' | 'planMove'; readonly wish?: Wish };
+/** A step to propose, with the operator request that it belongs to, if any. */
+type ProposedMove = Exclude<Step, { kind: 'none' }> & { readonly request?: OperatorRequest };
 
-/** The arbiter in one term of this leader: hears, looks, decides one thing at a time. It begins with nothing and is never used again. */
-export class Reign {
+/**
+ * The arbiter during one Raft term. It records renewals, evaluates the cluster and proposes one decision at a time. It
+ * starts empty and is never reused.
+ */
+export class ArbiterTerm {
   readonly #options: ArbiterOptions;
   readonly #clock: Clock;
-  readonly #health: Health;
-  readonly #loads = new Loads();
-  /** What each run has not handed out of its windows, as it said last. */
+  readonly #liveness: Liveness;
+  readonly #loads = new LoadTracker();
+  /** The unused numbers in each incarnation's windows, according to its last renewal. */
   readonly #unusedCounts = new Map<Incarnation, bigint>();
-  #settler = new WaitSettler();
-  readonly #wishes = new Wishes();
-  readonly #rhythm: Rhythm;
-  /** Runs that are being disowned: their renewals are not answered until the fate of the decision is known. */
-  #disowned: ReadonlySet<Incarnation> = new Set();
+  #waitReducer = new LeaseWaitReducer();
+  readonly #requests = new OperatorRequestQueue();
+  readonly #pacer: RebalancePacer;
+  /** Incarnations that the pending decision takes sections from. Their renewals are rejected until it has an outcome. */
+  #fenced: ReadonlySet<Incarnation> = new Set();
   #isDeciding = false;
-  #isSettling = false;
-  #isOver = false;
+  #isReducingWait = false;
+  #hasEnded = false;
   #decisionCount = 0;
   #refusedCount = 0;
-  /** Decisions since the last that was applied; nothing is decided before `#restUntilMs`. */
+  /** Refusals since the last applied decision. They determine the backoff. */
   #refusedInARow = 0;
-  #restUntilMs = Number.NEGATIVE_INFINITY;
-  #held: { readonly why: string; readonly saidAtMs: number } | undefined;
-  #cancelLook: () => void = () => undefined;
+  #backoffUntilMs = Number.NEGATIVE_INFINITY;
+  #blocked: { readonly why: string; readonly reportedAtMs: number } | undefined;
+  #cancelEvaluation: () => void = () => undefined;
 
   constructor(options: ArbiterOptions) {
     this.#options = options;
     this.#clock = options.clock;
-    this.#health = new Health(options.clock.now());
-    this.#rhythm = new Rhythm(this.#health, options.allocsAwaited ?? 0);
+    this.#liveness = new Liveness(options.clock.now());
+    this.#pacer = new RebalancePacer(this.#liveness, options.allocsAwaited ?? 0);
   }
 
-  /** The term is over: nothing is decided any more, and no renewal answered. */
+  /** Stops making decisions and granting renewals. */
   end(): void {
-    this.#isOver = true;
-    this.#cancelLook();
-    this.#wishes.rejectAll(new SeqError('UNAVAILABLE', 'this node no longer leads; ask the new leader'));
+    this.#hasEnded = true;
+    this.#cancelEvaluation();
+    this.#requests.rejectAll(new SeqError('UNAVAILABLE', 'this node no longer leads; ask the new leader'));
   }
 
   mayRenew(incarnation: Incarnation): boolean {
-    return !this.#isOver && !this.#disowned.has(incarnation);
+    return !this.#hasEnded && !this.#fenced.has(incarnation);
   }
 
-  heard(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void {
+  recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void {
     const now = this.#clock.now();
     this.#unusedCounts.set(incarnation, unusedCount);
-    const isNew = this.#health.heardMsAgo(incarnation, now) === undefined;
-    this.#health.heard(incarnation, now);
-    this.#loads.note(incarnation, loads, now.monoMs);
+    const isNew = this.#liveness.heardMsAgo(incarnation, now) === undefined;
+    this.#liveness.recordRenewal(incarnation, now);
+    this.#loads.record(incarnation, loads, now.monoMs);
     if (isNew) this.wake();
   }
 
   heardMsAgo(incarnation: Incarnation): number | undefined {
-    return this.#health.heardMsAgo(incarnation, this.#clock.now());
+    return this.#liveness.heardMsAgo(incarnation, this.#clock.now());
   }
 
   waitLeftMs(incarnation: Incarnation): number | undefined {
     const view = this.#options.port.view();
-    return view === undefined ? undefined : this.#health.leftMs(incarnation, this.#clock.now(), view.waitMs);
+    return view === undefined ? undefined : this.#liveness.leftMs(incarnation, this.#clock.now(), view.waitMs);
   }
 
   callsPerSecond(incarnation: Incarnation): number {
     return this.#loads.callsPerSecond(incarnation);
   }
 
-  get heldBy(): string | undefined {
-    return this.#held?.why;
+  get blockedBy(): string | undefined {
+    return this.#blocked?.why;
   }
 
-  status(): ReignStatus {
-    const situation = this.situation();
-    const newest = situation === undefined ? [] : [...situation.view.allocs, ...situation.view.draining];
+  status(): ArbiterStatus {
+    const input = this.plannerInput();
+    const newest = input === undefined ? [] : [...input.view.allocs, ...input.view.draining];
     return {
-      heldBy: this.#held?.why,
-      brake: situation && brakeOf(situation),
-      isPaused: situation?.view.policy.isPaused ?? false,
-      movingCount: situation === undefined ? 0 : new Survey(situation).movingCount,
+      blockedBy: this.#blocked?.why,
+      massFailure: input && detectMassFailure(input),
+      isPaused: input?.view.policy.isPaused ?? false,
+      movingCount: input === undefined ? 0 : new PlacementIndex(input).movingCount,
       decisionCount: this.#decisionCount,
       refusedCount: this.#refusedCount,
       heard: newest
@@ -132,79 +137,86 @@ export class Reign {
     };
   }
 
-  situation(): Situation | undefined {
+  plannerInput(): PlannerInput | undefined {
     const view = this.#options.port.view();
-    return view && this.#situationOf(view);
+    return view && this.#plannerInputOf(view);
   }
 
-  /** Resolves once the first part of the wish is committed. Rejects when it cannot be, or the term ends first. */
-  grant(wish: Wish): Promise<void> {
-    const granted = this.#wishes.add(wish);
+  /** Resolves once the request's first batch is committed. Rejects if it is impossible or the term ends first. */
+  submit(request: OperatorRequest): Promise<void> {
+    const committed = this.#requests.add(request);
     this.wake();
-    return granted;
+    return committed;
   }
 
   wake(): void {
-    this.#cancelLook();
-    if (this.#isOver) return;
-    const restMs = this.#restUntilMs - this.#clock.nowMs();
-    const nextMs = this.#isDeciding ? LOOK_EVERY_MS : restMs > 0 ? restMs : this.#look();
-    // A look may have ended in another one.
-    this.#cancelLook();
-    if (!this.#isOver) this.#cancelLook = this.#clock.after(nextMs, () => this.wake());
+    this.#cancelEvaluation();
+    if (this.#hasEnded) return;
+    const backoffLeftMs = this.#backoffUntilMs - this.#clock.nowMs();
+    const nextMs = this.#isDeciding ? EVALUATE_EVERY_MS : backoffLeftMs > 0 ? backoffLeftMs : this.#evaluate();
+    // The evaluation may have called wake() again, which set a timer.
+    this.#cancelEvaluation();
+    if (!this.#hasEnded) this.#cancelEvaluation = this.#clock.after(nextMs, () => this.wake());
   }
 
-  /** Decides what must be decided now. Returns when to look again, in ms. */
-  #look(): number {
+  /** Proposes the decision that is due, if any. Returns the time until the next evaluation, in ms. */
+  #evaluate(): number {
     const view = this.#options.port.view();
-    if (view === undefined) return LOOK_EVERY_MS;
+    if (view === undefined) return EVALUATE_EVERY_MS;
     const now = this.#clock.now();
-    const situation = this.#situationOf(view);
-    const settleMs = this.#settle(view);
-    const pace = this.#rhythm.paceOf(situation, now);
-    if (pace.isStuck) this.#wishes.rejectAll(new SeqError('UNAVAILABLE', 'planned moves do not get on, so they are called off; ask again'));
-    const { step, heldBy } = nextStep(situation, pace);
-    this.#hold(heldBy);
-    this.#rhythm.planned(step, pace);
-    const wished = step.kind === 'assign' ? undefined : this.#wishes.next(situation);
-    if (wished !== undefined) this.#propose(this.#deedOf(wished), view);
+    const input = this.#plannerInputOf(view);
+    const reduceInMs = this.#reduceWait(view);
+    const pacing = this.#pacer.pacingOf(input, now);
+    if (pacing.isStuck) this.#requests.rejectAll(new SeqError('UNAVAILABLE', 'the planned moves made no progress and were cancelled; try again'));
+    const { step, blockedBy } = nextStep(input, pacing);
+    this.#reportBlocked(blockedBy);
+    this.#pacer.planned(step, pacing);
+    const requested = step.kind === 'assign' ? undefined : this.#requests.next(input);
+    if (requested !== undefined) this.#propose(this.#proposalOf(requested), view);
     else if (step.kind !== 'none') this.#propose(step, view);
-    const waits = [...new Set(view.holdings.flatMap(({ holder }) => holder ?? []))].map((holder) => this.#health.leftMs(holder, now, view.waitMs));
-    const soonest = [...waits, settleMs ?? 0, this.#rhythm.settleLeftMs(situation, now)].filter((leftMs) => leftMs > 0);
-    return Math.max(1, Math.ceil(soonest.reduce((least, leftMs) => Math.min(least, leftMs), LOOK_EVERY_MS)));
+    const waits = [...new Set(view.ownedRanges.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []))].map((ownerIncarnation) =>
+      this.#liveness.leftMs(ownerIncarnation, now, view.waitMs),
+    );
+    const soonest = [...waits, reduceInMs ?? 0, this.#pacer.settleLeftMs(input, now)].filter((leftMs) => leftMs > 0);
+    return Math.max(1, Math.ceil(soonest.reduce((least, leftMs) => Math.min(least, leftMs), EVALUATE_EVERY_MS)));
   }
 
-  #situationOf(view: ClusterView): Situation {
-    const health = this.#health;
+  #plannerInputOf(view: ClusterView): PlannerInput {
+    const liveness = this.#liveness;
     const now = this.#clock.now();
-    const holders = new Set(view.holdings.flatMap(({ holder }) => holder ?? []));
+    const owners = new Set(view.ownedRanges.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []));
     const newest = [...view.allocs, ...view.draining].map(({ incarnation }) => incarnation);
-    const known = new Set([...holders, ...newest]);
-    health.keepOnly(known);
+    const known = new Set([...owners, ...newest]);
+    liveness.keepOnly(known);
     this.#loads.keepOnly(known);
-    for (const run of this.#unusedCounts.keys()) if (!known.has(run)) this.#unusedCounts.delete(run);
-    const living = new Set(newest.filter((incarnation) => !view.dead.has(incarnation) && health.isLiving(incarnation, now, view.lease)));
+    for (const incarnation of this.#unusedCounts.keys()) if (!known.has(incarnation)) this.#unusedCounts.delete(incarnation);
+    const live = new Set(newest.filter((incarnation) => !view.dead.has(incarnation) && liveness.isLive(incarnation, now, view.lease)));
     return {
       view,
-      living,
-      // Only what its own parent saw end is not waited for.
-      expired: new Set([...holders].filter((holder) => view.dead.has(holder) || health.leftMs(holder, now, view.waitMs) === 0)),
-      silent: new Set(newest.filter((incarnation) => health.isSilent(incarnation, now, view.lease))),
-      remembered: new Set(newest.filter((incarnation) => health.isRemembered(incarnation, now, view.waitMs))),
+      live,
+      // Only an exit reported by the parent process skips the wait (allocation rule 27).
+      expired: new Set(
+        [...owners].filter((ownerIncarnation) => view.dead.has(ownerIncarnation) || liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0),
+      ),
+      silent: new Set(newest.filter((incarnation) => liveness.isSilent(incarnation, now, view.lease))),
+      recentlyLive: new Set(newest.filter((incarnation) => liveness.wasRecentlyLive(incarnation, now, view.waitMs))),
       loads: this.#loads.map,
-      ...this.#rhythm.patienceFor({ view, living }, now),
+      ...this.#pacer.waitsFor({ view, live }, now),
     };
   }
 
-  /** Returns how long the wait for a lowered lease still lasts, in ms; undefined: nothing is to be settled. */
-  #settle(view: ClusterView): number | undefined {
-    const leftMs = this.#settler.leftMs(view, this.#clock.now());
-    if (leftMs !== 0 || this.#isSettling) return leftMs;
-    this.#isSettling = true;
+  /**
+   * Proposes the shorter wait for a lowered lease when it is due. Returns the ms until then, or `undefined` if nothing
+   * is left to propose.
+   */
+  #reduceWait(view: ClusterView): number | undefined {
+    const leftMs = this.#waitReducer.leftMs(view, this.#clock.now());
+    if (leftMs !== 0 || this.#isReducingWait) return leftMs;
+    this.#isReducingWait = true;
     const settled = (refusal: string | undefined): void => {
-      this.#isSettling = false;
-      // Another lease was set, or the term is over: whatever it is, it waits as long again before it asks again.
-      if (refusal !== undefined) this.#settler = new WaitSettler();
+      this.#isReducingWait = false;
+      // The lease changed again or the term ended. Either way, a full wait precedes the next attempt.
+      if (refusal !== undefined) this.#waitReducer = new LeaseWaitReducer();
     };
     const { port, onFatal } = this.#options;
     port.settleWait({ arbiterTerm: view.term, leaseNumber: view.leaseNumber }).then(settled, (error: unknown) => {
@@ -214,78 +226,79 @@ export class Reign {
     return undefined;
   }
 
-  #hold(why: string | undefined): void {
+  #reportBlocked(why: string | undefined): void {
     const nowMs = this.#clock.nowMs();
-    const isNews = why !== this.#held?.why || (this.#held !== undefined && nowMs - this.#held.saidAtMs >= HELD_AGAIN_MS);
-    if (!isNews) return;
-    this.#held = why === undefined ? undefined : { why, saidAtMs: nowMs };
-    this.#options.onHeld?.(why);
+    const isDue = why !== this.#blocked?.why || (this.#blocked !== undefined && nowMs - this.#blocked.reportedAtMs >= REPORT_BLOCKED_EVERY_MS);
+    if (!isDue) return;
+    this.#blocked = why === undefined ? undefined : { why, reportedAtMs: nowMs };
+    this.#options.onBlocked?.(why);
   }
 
-  #deedOf({ wish, isPart, ...step }: NonNullable<ReturnType<Wishes['next']>>): Deed {
-    return { ...step, reason: `${REASONS.operator}: ${wish.reason}`, goesOn: isPart, isLevelling: false, wish };
+  #proposalOf({ request, hasMore, ...step }: NonNullable<ReturnType<OperatorRequestQueue['next']>>): ProposedMove {
+    return { ...step, cause: 'operator', reason: `${REASONS.operator}: ${request.reason}`, hasMore, isRebalance: false, request };
   }
 
   /**
-   * In one synchronous step the waits were checked, these runs' renewals stop being answered, and the entry is proposed.
-   * They are answered again only once its fate is known (DESIGN 3.3).
+   * Checking the waits, blocking the old owners' renewals and proposing the entry are ONE synchronous step. Renewals
+   * resume only when the outcome is known (allocation rule 22).
    */
-  #propose(deed: Deed, { term, version }: ClusterView): void {
-    const { kind, moves, reason, from, goesOn, isLevelling, wish } = deed;
-    this.#disowned = from;
+  #propose(proposal: ProposedMove, { term, version }: ClusterView): void {
+    const { kind, moves, cause, reason, from, hasMore, isRebalance, request } = proposal;
+    this.#fenced = from;
     this.#isDeciding = true;
-    const decision: Decision = { arbiterTerm: term, basedOn: version, moves, reason };
+    const decision: Decision = { arbiterTerm: term, basedOn: version, moves, cause, reason };
     const { port, onFatal, onTakenOver } = this.#options;
     const now = this.#clock.now();
-    const silentMs = Math.max(0, ...[...from].map((run) => this.#health.silentMs(run, now)));
-    const skippedCount = [...from].reduce((sum, run) => sum + (this.#unusedCounts.get(run) ?? 0n), 0n);
+    const silentMs = Math.max(0, ...[...from].map((incarnation) => this.#liveness.silentMs(incarnation, now)));
+    const skippedCount = [...from].reduce((sum, incarnation) => sum + (this.#unusedCounts.get(incarnation) ?? 0n), 0n);
     const decided = (refusal: string | undefined): void => {
       this.#isDeciding = false;
-      this.#disowned = new Set();
-      this.#rest(refusal);
+      this.#fenced = new Set();
+      this.#backOff(refusal);
       if (refusal === undefined) {
         if (kind === 'assign' && from.size > 0) {
-          // Once, however many decisions it takes.
-          for (const run of from) this.#unusedCounts.delete(run);
+          // Count skipped numbers once, even if the takeover needs several decisions.
+          for (const incarnation of from) this.#unusedCounts.delete(incarnation);
           const tookMs = silentMs + this.#clock.nowMs() - now.monoMs;
-          onTakenOver?.({ reason, tookMs, skippedCount });
+          onTakenOver?.({ cause, reason, tookMs, skippedCount });
         }
-        this.#rhythm.decided({ goesOn, isLevelling, isWish: wish !== undefined }, this.#clock.nowMs());
-        if (wish !== undefined) this.#wishes.decided(wish);
+        this.#pacer.decided({ hasMore, isRebalance, isOperatorRequest: request !== undefined }, this.#clock.nowMs());
+        if (request !== undefined) this.#requests.decided(request);
       }
     };
     (kind === 'assign' ? port.assign(decision) : port.planMove(decision)).then(decided, (error: unknown) => {
-      // Refused here, or the term is over: a fate too. The next look decides anew.
+      // A local rejection or the end of the term is an outcome too. The next evaluation plans again.
       if (error instanceof SeqError) decided(messageOf(error));
       else onFatal(error);
     });
   }
 
-  #rest(refusal: string | undefined): void {
+  #backOff(refusal: string | undefined): void {
     if (refusal === undefined) this.#decisionCount += 1;
     else this.#refusedCount += 1;
     this.#refusedInARow = refusal === undefined ? 0 : this.#refusedInARow + 1;
     const pauseMs = Math.min(REFUSED_PAUSE_MAX_MS, DECIDED_PAUSE_MS * 2 ** Math.max(0, this.#refusedInARow - 1));
-    if (refusal !== undefined) this.#restUntilMs = this.#clock.nowMs() + pauseMs;
-    this.#cancelLook();
-    if (!this.#isOver) this.#cancelLook = this.#clock.after(pauseMs, () => this.wake());
+    if (refusal !== undefined) this.#backoffUntilMs = this.#clock.nowMs() + pauseMs;
+    this.#cancelEvaluation();
+    if (!this.#hasEnded) this.#cancelEvaluation = this.#clock.after(pauseMs, () => this.wake());
   }
 }
 
 /**
- * When the committed wait may follow a lease that was lowered: after one whole former wait under this leader since it
- * first saw that lease (DESIGN 3.3), for leases of the former length are out for so long. By all clocks, as every wait.
+ * Decides when the committed wait may shrink after the lease was lowered. Leases of the old length may still be valid,
+ * so this leader first lets one full old wait pass on all clocks, counted from when it first saw the new lease
+ * (allocation rule 23).
  */
-export class WaitSettler {
+export class LeaseWaitReducer {
   #seen: { readonly leaseNumber: number; readonly wait: LeaseWait } | undefined;
 
-  /** Milliseconds until it may; 0: now. Undefined: the wait is what the lease needs. */
+  /** Time until the wait may shrink, or 0 if it may now. `undefined` if the wait already matches the lease. */
   leftMs({ lease, leaseNumber, waitMs }: ClusterView, now: Instant): number | undefined {
     if (waitMs <= waitMsOf(lease)) {
       this.#seen = undefined;
       return undefined;
     }
-    // Another lease was set: it may have been raised and lowered meanwhile.
+    // Restart on every change, because the lease may have been lengthened and shortened again in between.
     if (this.#seen?.leaseNumber !== leaseNumber) this.#seen = { leaseNumber, wait: new LeaseWait(now) };
     return this.#seen.wait.leftMsAt(now, waitMs);
   }

@@ -1,21 +1,25 @@
 import type { Instant } from '../base/clock.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { type LeaseTerms, LeaseWait, shortestMs } from '../model/lease.js';
-import type { Situation } from './planner-input.js';
+import type { PlannerInput } from './planner-input.js';
+import { listNames } from './reasons.js';
 
-/** For so many waits the brake counts who fell silent and was taken over. */
-const REMEMBERED_WAITS = 3;
+/** For this many lease waits, a silent AllocSvr that lost its sections still counts towards a mass failure. */
+const RECENT_WAITS = 3;
+
+/** Maximum names in the message. Further AllocSvrs are only counted. */
+const NAMES_MAX = 5;
 
 /**
- * Who was heard when, under one leader. The lease renewal is the heartbeat.
+ * Tracks when each incarnation last renewed its lease with this leader. The renewal is the heartbeat.
  *
- * What former leaders answered is unknown, so every run that was not heard under this one counts as heard at the
- * moment it became leader (DESIGN 3.3).
+ * Renewals granted by earlier leaders are unknown, so the wait for an incarnation that has not renewed here starts when
+ * this node became leader (allocation rule 21).
  */
-export class Health {
+export class Liveness {
   readonly #leadingSince: Instant;
   readonly #waits = new Map<Incarnation, LeaseWait>();
-  readonly #heardAt = new Map<Incarnation, Instant>();
+  readonly #renewedAt = new Map<Incarnation, Instant>();
   #newestAt: Instant;
 
   constructor(leadingSince: Instant) {
@@ -23,56 +27,56 @@ export class Health {
     this.#newestAt = leadingSince;
   }
 
-  /** A renewal of this run was answered: its wait begins again. */
-  heard(incarnation: Incarnation, now: Instant): void {
-    if (!this.#heardAt.has(incarnation)) this.#newestAt = now;
-    this.#heardAt.set(incarnation, now);
-    this.#waitOf(incarnation).heard(now);
+  /** Records a granted renewal, which restarts the incarnation's wait. */
+  recordRenewal(incarnation: Incarnation, now: Instant): void {
+    if (!this.#renewedAt.has(incarnation)) this.#newestAt = now;
+    this.#renewedAt.set(incarnation, now);
+    this.#waitOf(incarnation).recordRenewal(now);
   }
 
-  /** It renewed under this leader, within its lease. */
-  isLiving(incarnation: Incarnation, now: Instant, { leaseMs }: LeaseTerms): boolean {
-    const heardAt = this.#heardAt.get(incarnation);
-    return heardAt !== undefined && now.monoMs - heardAt.monoMs < leaseMs;
+  /** Whether the incarnation renewed with this leader within the last lease period. */
+  isLive(incarnation: Incarnation, now: Instant, { leaseMs }: LeaseTerms): boolean {
+    const renewedAt = this.#renewedAt.get(incarnation);
+    return renewedAt !== undefined && now.monoMs - renewedAt.monoMs < leaseMs;
   }
 
-  /** Milliseconds until its lease is surely over; 0: it is. */
+  /** Time until the incarnation's lease has certainly expired, or 0 if it has. */
   leftMs(incarnation: Incarnation, now: Instant, waitMs: number): number {
     return this.#waitOf(incarnation).leftMsAt(now, waitMs);
   }
 
-  /** It missed two renewals or more: half a lease without one (checkRenewal). Who was never heard counts from becoming leader. */
+  /** Whether half a lease has passed without a renewal, which is at least two missed ones (see checkRenewal). */
   isSilent(incarnation: Incarnation, now: Instant, { leaseMs }: LeaseTerms): boolean {
     return this.silentMs(incarnation, now) > leaseMs / 2;
   }
 
-  /** Milliseconds since it was heard; who was never heard counts from becoming leader. */
+  /** Time since the last renewal or, without one, since this node became leader. */
   silentMs(incarnation: Incarnation, now: Instant): number {
-    const since = this.#heardAt.get(incarnation) ?? this.#leadingSince;
+    const since = this.#renewedAt.get(incarnation) ?? this.#leadingSince;
     return now.monoMs - since.monoMs;
   }
 
-  /** It was heard under this leader within the last few waits. */
-  isRemembered(incarnation: Incarnation, now: Instant, waitMs: number): boolean {
-    const heardAt = this.#heardAt.get(incarnation);
-    return heardAt !== undefined && now.monoMs - heardAt.monoMs <= waitMs * REMEMBERED_WAITS;
+  /** Whether the incarnation renewed with this leader within the last few lease waits. */
+  wasRecentlyLive(incarnation: Incarnation, now: Instant, waitMs: number): boolean {
+    const renewedAt = this.#renewedAt.get(incarnation);
+    return renewedAt !== undefined && now.monoMs - renewedAt.monoMs <= waitMs * RECENT_WAITS;
   }
 
-  /** Milliseconds since the last answered renewal under this leader; undefined when there was none. */
+  /** Time since the last renewal that this leader granted, or `undefined` if there was none. */
   heardMsAgo(incarnation: Incarnation, now: Instant): number | undefined {
-    const heardAt = this.#heardAt.get(incarnation);
-    return heardAt === undefined ? undefined : Math.max(0, shortestMs(heardAt, now));
+    const renewedAt = this.#renewedAt.get(incarnation);
+    return renewedAt === undefined ? undefined : Math.max(0, shortestMs(renewedAt, now));
   }
 
-  /** Milliseconds since the last newcomer: a run that was heard for the first time under this leader. */
+  /** Time since a new incarnation last appeared, that is, renewed with this leader for the first time. */
   quietMs(now: Instant): number {
     return now.monoMs - this.#newestAt.monoMs;
   }
 
-  /** Forgets runs that nobody asks about any more. */
+  /** Forgets all other incarnations. */
   keepOnly(incarnations: ReadonlySet<Incarnation>): void {
     for (const incarnation of this.#waits.keys()) if (!incarnations.has(incarnation)) this.#waits.delete(incarnation);
-    for (const incarnation of this.#heardAt.keys()) if (!incarnations.has(incarnation)) this.#heardAt.delete(incarnation);
+    for (const incarnation of this.#renewedAt.keys()) if (!incarnations.has(incarnation)) this.#renewedAt.delete(incarnation);
   }
 
   #waitOf(incarnation: Incarnation): LeaseWait {
@@ -85,41 +89,37 @@ export class Health {
   }
 }
 
-/** Too many are silent at once: it is more likely that this node, or its network, is what is wrong. */
-export interface Brake {
-  /** In order. */
+/** So many AllocSvrs are silent at once that the fault more likely lies with this node or its network. */
+export interface MassFailure {
+  /** Sorted by id. */
   readonly silent: readonly AllocId[];
-  /** AllocSvrs that count: these are silent of so many. */
-  readonly ofCount: number;
+  /** The number of AllocSvrs considered, silent or not. */
+  readonly totalCount: number;
 }
 
-/** Names in the sentence; of the others it gives the number. */
-const NAMES_MAX = 5;
-
 /**
- * Is more than the configured share of the AllocSvrs silent, and at least two of them? Never for a single one.
+ * Detects that at least two AllocSvrs, and more than the configured share, are silent.
  *
- * Leases that are lost together do not end in the same millisecond, for renewals are spread over time. So once one lease
- * is over, everybody counts as silent that missed two renewals. Who is reported dead is not silent: that is known. Nor is
- * one whose newest run is well. One that holds nothing counts while it was heard a short while ago: what overload fells one
- * after the other is one mass failure too, but an old story must not stop the next takeover.
+ * Renewals are spread over time, so leases lost together expire at different moments. Once one has expired, every
+ * AllocSvr that missed two renewals therefore counts as silent, unless it was reported dead or its newest incarnation
+ * is live. An AllocSvr without sections counts only if it renewed recently. A cascade under overload is thus one mass
+ * failure, while an old failure does not block the next takeover.
  */
-export function brakeOf({ view, expired, silent, remembered }: Situation): Brake | undefined {
+export function detectMassFailure({ view, expired, silent, recentlyLive }: PlannerInput): MassFailure | undefined {
   const { allocs, draining, dead, policy } = view;
-  const holders = new Set(view.holdings.flatMap(({ holderId }) => holderId ?? []));
+  const owners = new Set(view.ownedRanges.flatMap(({ ownerId }) => ownerId ?? []));
   const members = [
-    ...allocs.filter(({ id, incarnation }) => holders.has(id) || remembered.has(incarnation)),
-    // One that has drained is not expected.
-    ...draining.filter(({ id }) => holders.has(id)),
+    ...allocs.filter(({ id, incarnation }) => owners.has(id) || recentlyLive.has(incarnation)),
+    // A fully drained AllocSvr is not expected to renew.
+    ...draining.filter(({ id }) => owners.has(id)),
   ].filter(({ incarnation }) => !dead.has(incarnation));
   const missing = members.filter(({ incarnation }) => silent.has(incarnation));
   if (missing.length < 2 || missing.length * 100 <= members.length * policy.silentShareMaxPercent) return undefined;
-  const isAnyOver = missing.some(({ incarnation }) => expired.has(incarnation));
-  return isAnyOver ? { silent: missing.map(({ id }) => id).sort(), ofCount: members.length } : undefined;
+  const isAnyExpired = missing.some(({ incarnation }) => expired.has(incarnation));
+  return isAnyExpired ? { silent: missing.map(({ id }) => id).sort(), totalCount: members.length } : undefined;
 }
 
-export function showBrake({ silent, ofCount }: Brake): string {
-  const more = silent.length - NAMES_MAX;
-  const names = `${silent.slice(0, NAMES_MAX).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
-  return `${silent.length} of ${ofCount} AllocSvrs are silent (${names}): too many to be true, so nothing is taken from them`;
+export function showMassFailure({ silent, totalCount }: MassFailure): string {
+  const names = listNames(silent, NAMES_MAX);
+  return `${silent.length} of ${totalCount} AllocSvrs are silent (${names}): the fault may be on this side, so nothing is taken from them`;
 }

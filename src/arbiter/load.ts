@@ -7,13 +7,13 @@ export interface SectionLoad {
   readonly callsPerSecond: number;
 }
 
-/** Sections of one report that are looked at: its sender names the hottest ones. */
+/** Maximum sections read from one report. The sender lists its hottest sections. */
 export const LOADS_PER_REPORT_MAX = 1_000;
-/** Sections whose load is kept; what is reported beyond counts as idle. */
+/** Maximum sections whose load is tracked. Further sections count as idle. */
 export const LOADED_SECTIONS_MAX = 100_000;
-/** Half of a change counts after this time, in ms: placement follows how a day goes, not how a second does. */
+/** The half-life of the smoothing. Placement should follow trends and ignore bursts. */
 const HALF_LIFE_MS = 20_000;
-/** Below this a section that is no longer reported counts as idle, in calls per second. */
+/** A section that is no longer reported becomes idle below this many calls per second. */
 const IDLE_BELOW = 1;
 
 interface Entry {
@@ -23,38 +23,38 @@ interface Entry {
 }
 
 /**
- * How busy sections are, as renewals report it, smoothed. It lives in the leader's memory only: placement can do without
- * it, and a new leader knows it again after one renewal of each.
+ * The smoothed load of each section, as reported in renewals. It is not replicated, because placement works without it
+ * and a new leader learns it from one renewal of each AllocSvr.
  */
-export class Loads {
+export class LoadTracker {
   readonly #entries = new Map<SectionId, Entry>();
-  /** Sections that each run reported and nobody else since. */
+  /** Sections by the incarnation that reported them last. */
   readonly #sectionsOf = new Map<Incarnation, Set<SectionId>>();
 
-  /** Calls per second of each section that has any. */
+  /** Calls per second of each section that is not idle. */
   get map(): LoadMap {
     return new Map([...this.#entries].map(([section, { callsPerSecond }]) => [section, callsPerSecond]));
   }
 
-  /** Sum over the sections that this run reported. */
+  /** The total load of the sections that this incarnation reported. */
   callsPerSecond(incarnation: Incarnation): number {
     let sum = 0;
     for (const section of this.#sectionsOf.get(incarnation) ?? []) sum += this.#entries.get(section)?.callsPerSecond ?? 0;
     return sum;
   }
 
-  /** All that this run has to say: a section that it no longer names cools down. */
-  note(by: Incarnation, report: readonly SectionLoad[], nowMs: number): void {
+  /** Records an incarnation's full report. The load of a section that it no longer lists decays. */
+  record(by: Incarnation, report: readonly SectionLoad[], nowMs: number): void {
     const named = new Map(
       report
         .slice(0, LOADS_PER_REPORT_MAX)
         .flatMap(({ section, callsPerSecond }) => (callsPerSecond > 0 ? [[section, callsPerSecond] as const] : [])),
     );
-    for (const section of this.#sectionsOf.get(by) ?? []) if (!named.has(section)) this.#cool(section, nowMs);
+    for (const section of this.#sectionsOf.get(by) ?? []) if (!named.has(section)) this.#decay(section, nowMs);
     for (const [section, callsPerSecond] of named) this.#set(section, { by, callsPerSecond, atMs: nowMs });
   }
 
-  /** Forgets what other runs than these reported. */
+  /** Forgets the reports of all other incarnations. */
   keepOnly(incarnations: ReadonlySet<Incarnation>): void {
     for (const [incarnation, sections] of this.#sectionsOf) {
       if (incarnations.has(incarnation)) continue;
@@ -67,14 +67,14 @@ export class Loads {
     const known = this.#entries.get(section);
     if (known === undefined && this.#entries.size >= LOADED_SECTIONS_MAX) return;
     this.#entries.set(section, known === undefined ? entry : smoothed(known, entry));
-    // A section that has moved takes its load along.
+    // A section keeps its load when it changes owner.
     if (known !== undefined && known.by !== entry.by) this.#sectionsOf.get(known.by)?.delete(section);
     const own = this.#sectionsOf.get(entry.by);
     if (own === undefined) this.#sectionsOf.set(entry.by, new Set([section]));
     else own.add(section);
   }
 
-  #cool(section: SectionId, nowMs: number): void {
+  #decay(section: SectionId, nowMs: number): void {
     const known = this.#entries.get(section);
     if (known === undefined) return;
     const entry = smoothed(known, { by: known.by, callsPerSecond: 0, atMs: nowMs });

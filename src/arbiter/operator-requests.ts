@@ -1,149 +1,218 @@
 import { SeqError } from '../base/errors.js';
 import { type AllocId, type Incarnation, toSectionId } from '../model/ids.js';
-import { joined } from './balancer.js';
-import type { Candidate, Holding, Move, SectionSpan } from './cluster-view.js';
-import { isOrphan, type Situation, Survey, takersIn } from './planner-input.js';
-import { batchOf, planLevelling, REASONS } from './planner.js';
+import { mergeAdjacent } from './balancer.js';
+import type { Candidate, OwnedRange, Move, SectionRange } from './cluster-view.js';
+import { isOrphan, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
+import { batchOf, planForcedRebalance } from './planner.js';
+import { REASONS } from './reasons.js';
 
-/** A run of sections, as an operator names it. */
-export interface SectionRun {
+/** Maximum operator requests that are queued or in progress. Further ones are rejected. */
+const REQUESTS_MAX = 16;
+
+/** A range of sections given by an operator, not yet validated. */
+export interface RequestedRange {
   readonly firstSection: number;
   readonly sectionCount: number;
 }
 
-/** What an operator asked for, in parts: first what nobody serves, then what its owners hand over. */
+/** One batch of an operator request. Orphaned sections are assigned first; handoffs from live owners follow. */
 export interface OperatorStep {
   readonly kind: 'assign' | 'planMove';
-  /** None: it has to wait, or is through. */
+  /** Empty if the request must wait or is complete. */
   readonly moves: readonly Move[];
-  /** Runs that it takes sections from without their help. */
+  /** Incarnations that lose sections without a handoff. */
   readonly from: ReadonlySet<Incarnation>;
-  /** There is more to come. */
-  readonly isPart: boolean;
+  /** More batches follow. */
+  readonly hasMore: boolean;
 }
 
-/** What an operator may ask for. `next` throws a SeqError when it is not to be had, or no longer. */
-export interface Wish {
-  /** For the audit trail, after `operator`. */
+/** A move or rebalance requested by an operator. `next` throws a SeqError if it is or has become impossible. */
+export interface OperatorRequest {
+  /** The text that follows `operator: ` in the audit trail. */
   readonly reason: string;
-  /** No moves and no further part: it is fulfilled. */
-  next(situation: Situation): OperatorStep;
-  /** All that is left to do, as if any number could be on their way. */
-  all(situation: Situation): readonly Move[];
+  /** Returns the next batch. The request is complete if the batch is empty and no more follow. */
+  next(input: PlannerInput): OperatorStep;
+  /** Returns all remaining moves, ignoring `movesInFlightMax`. */
+  all(input: PlannerInput): readonly Move[];
+}
+
+interface QueuedRequest {
+  readonly request: OperatorRequest;
+  readonly resolve: () => void;
+  readonly reject: (error: SeqError) => void;
+}
+
+/** Processes operator requests in order, each until it is complete or impossible. */
+export class OperatorRequestQueue {
+  #waiting: QueuedRequest[] = [];
+
+  /** Resolves once the request's first batch is committed or nothing is left to do. */
+  add(request: OperatorRequest): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (this.#waiting.length >= REQUESTS_MAX)
+        return reject(new SeqError('RESOURCE_EXHAUSTED', `${REQUESTS_MAX} operator requests are already in progress`, { retryAfterMs: 1_000 }));
+      this.#waiting.push({ request, resolve, reject });
+    });
+  }
+
+  /** Returns the next batch of the oldest unfinished request, or `undefined` if none is ready. */
+  next(input: PlannerInput): (OperatorStep & { readonly request: OperatorRequest }) | undefined {
+    for (let first = this.#waiting[0]; first !== undefined; first = this.#waiting[0]) {
+      const step = stepOf(first.request, input);
+      if (step instanceof SeqError) this.#drop(first, step);
+      else if (step.moves.length > 0) return { ...step, request: first.request };
+      else if (step.hasMore) return undefined;
+      else this.#fulfilled(first);
+    }
+    return undefined;
+  }
+
+  /** Resolves the request's promise after one of its batches was applied. */
+  decided(request: OperatorRequest): void {
+    this.#waiting.find((each) => each.request === request)?.resolve();
+  }
+
+  rejectAll(error: SeqError): void {
+    for (const each of this.#waiting) this.#drop(each, error);
+  }
+
+  #fulfilled(waiting: QueuedRequest): void {
+    this.#remove(waiting);
+    waiting.resolve();
+  }
+
+  #drop(waiting: QueuedRequest, error: SeqError): void {
+    this.#remove(waiting);
+    // This has no effect if the first batch has already resolved the promise.
+    waiting.reject(error);
+  }
+
+  #remove(waiting: QueuedRequest): void {
+    this.#waiting = this.#waiting.filter((each) => each !== waiting);
+  }
+}
+
+function stepOf(request: OperatorRequest, input: PlannerInput): OperatorStep | SeqError {
+  try {
+    return request.next(input);
+  } catch (error) {
+    if (error instanceof SeqError) return error;
+    throw error;
+  }
 }
 
 /**
- * These sections to one AllocSvr. Throws INVALID_ARGUMENT, with the value and the rule, for sections outside the set, a target
- * that gets none, or one that has them all; UNAVAILABLE for an owner or a target that is silent.
+ * A request to move sections to one AllocSvr. Its methods throw INVALID_ARGUMENT if the sections are outside the set,
+ * or the target is not eligible or already owns them all. They throw UNAVAILABLE if an owner or the target is silent.
  */
-export function wishToMove(run: SectionRun, toId: AllocId, reason: string): Wish {
-  let isBegun = false;
-  const planned = (situation: Situation) => {
-    const to = targetIn(situation, toId);
-    const wanted = holdingsIn(situation, run).filter((holding) => !isAt(holding, to));
-    // A second look at a move that is through finds everything there.
-    if (wanted.length === 0 && !isBegun) throw invalid(`sections ${show(run)} are with ${toId} already`);
+export function moveRequest(range: RequestedRange, toId: AllocId, reason: string): OperatorRequest {
+  let hasStarted = false;
+  const planned = (input: PlannerInput) => {
+    const to = targetIn(input, toId);
+    const wanted = ownedRangesIn(input, range).filter((owned) => !isAt(owned, to));
+    // Once the move has started, finding every section at the target just means that it is complete.
+    if (wanted.length === 0 && !hasStarted) throw invalid(`sections ${show(range)} are with ${toId} already`);
     return { to, wanted };
   };
   return {
-    reason: reason === '' ? `sections ${show(run)} to ${toId}` : reason,
-    next(situation) {
-      const { to, wanted } = planned(situation);
-      isBegun = true;
-      const orphans = wanted.filter((holding) => isOrphan(situation, holding));
+    reason: reason === '' ? `sections ${show(range)} to ${toId}` : reason,
+    next(input) {
+      const { to, wanted } = planned(input);
+      hasStarted = true;
+      const orphans = wanted.filter((owned) => isOrphan(input, owned));
       if (orphans.length > 0) {
-        const from = new Set(orphans.flatMap(({ holder }) => holder ?? []));
-        return { kind: 'assign', moves: joined(movesTo(to, orphans)), from, isPart: true };
+        const from = new Set(orphans.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []));
+        return { kind: 'assign', moves: mergeAdjacent(movesTo(to, orphans)), from, hasMore: true };
       }
-      requireLiving(situation, wanted);
-      return partOf(movesTo(to, wanted), situation);
+      requireLiveOwners(input, wanted);
+      return nextBatch(movesTo(to, wanted), input);
     },
-    all(situation) {
-      const { to, wanted } = planned(situation);
-      requireLiving(
-        situation,
-        wanted.filter((holding) => !isOrphan(situation, holding)),
+    all(input) {
+      const { to, wanted } = planned(input);
+      requireLiveOwners(
+        input,
+        wanted.filter((owned) => !isOrphan(input, owned)),
       );
-      return joined(movesTo(to, wanted));
+      return mergeAdjacent(movesTo(to, wanted));
     },
   };
 }
 
 /**
- * Everybody level, however little is out of it; under `primary-standby` the standbys give back what they took over. What
- * is moved is fixed at the first look: loads change all the time, and this must come to an end.
+ * A request to correct even a small imbalance. With `primary-standby`, standbys return what they took over. The moves
+ * are fixed at the first evaluation, because loads keep changing and the request must finish.
  */
-export function wishToLevel(reason: string): Wish {
+export function rebalanceRequest(reason: string): OperatorRequest {
   let plan: readonly Move[] | undefined;
   return {
     reason: reason === '' ? REASONS.spread : reason,
-    next(situation) {
-      plan ??= planLevelling(situation);
-      const { living } = situation;
-      const takers = new Set(takersIn(situation).map(({ incarnation }) => incarnation));
+    next(input) {
+      plan ??= planForcedRebalance(input);
+      const { live } = input;
+      const targets = new Set(eligibleTargets(input).map(({ incarnation }) => incarnation));
       const moves = plan
-        .filter(({ to }) => takers.has(to.incarnation))
+        .filter(({ to }) => targets.has(to.incarnation))
         .flatMap((move) => {
-          const held = holdingsIn(situation, move).filter((holding) => !isAt(holding, move.to));
+          const current = ownedRangesIn(input, move).filter((owned) => !isAt(owned, move.to));
           return movesTo(
             move.to,
-            // They may have been pinned since the first look.
-            held.filter(({ holder, isPinned }) => holder !== undefined && living.has(holder) && !isPinned),
+            // Sections may have been pinned since the plan was made.
+            current.filter(({ ownerIncarnation, isPinned }) => ownerIncarnation !== undefined && live.has(ownerIncarnation) && !isPinned),
           );
         });
-      return partOf(moves, situation);
+      return nextBatch(moves, input);
     },
-    all: planLevelling,
+    all: planForcedRebalance,
   };
 }
 
-function partOf(moves: readonly Move[], situation: Situation): OperatorStep {
-  const { batch, isPart } = batchOf(moves, situation, new Survey(situation));
-  return { kind: 'planMove', moves: joined(batch), from: new Set(), isPart };
+function nextBatch(moves: readonly Move[], input: PlannerInput): OperatorStep {
+  const { batch, hasMore } = batchOf(moves, input, new PlacementIndex(input));
+  return { kind: 'planMove', moves: mergeAdjacent(batch), from: new Set(), hasMore };
 }
 
-function targetIn({ view, living }: Situation, id: AllocId): Candidate {
+function targetIn({ view, live }: PlannerInput, id: AllocId): Candidate {
   const to = view.allocs.find((candidate) => candidate.id === id);
   if (to === undefined) {
     if (view.draining.some((candidate) => candidate.id === id)) throw invalid(`AllocSvr ${id} is draining: it gets no sections`);
     const names = view.allocs.map((candidate) => candidate.id).join(', ');
     throw invalid(`no AllocSvr ${id} may have sections; there are ${names === '' ? 'none' : names}`);
   }
-  if (!living.has(to.incarnation)) throw unavailable(`AllocSvr ${id} was not heard of within its lease: it could not serve them`);
+  if (!live.has(to.incarnation)) throw unavailable(`AllocSvr ${id} has not renewed its lease, so it cannot serve the sections`);
   return to;
 }
 
-/** What is held within the run, cut at its ends. */
-function holdingsIn({ view }: Situation, run: SectionRun): readonly Holding[] {
-  const last = view.holdings.at(-1);
+/** Returns the owned ranges that overlap the requested range, clipped to it. */
+function ownedRangesIn({ view }: PlannerInput, range: RequestedRange): readonly OwnedRange[] {
+  const last = view.ownedRanges.at(-1);
   const count = last === undefined ? 0 : last.firstSection + last.sectionCount;
-  const { firstSection, sectionCount } = run;
+  const { firstSection, sectionCount } = range;
   const end = firstSection + sectionCount;
   if (!Number.isSafeInteger(firstSection) || !Number.isSafeInteger(sectionCount) || firstSection < 0 || sectionCount < 1 || end > count)
-    throw invalid(`sections ${show(run)} are not all of this set, which has 0..${count - 1}`);
-  return view.holdings.flatMap((holding): readonly Holding[] => {
-    const from = Math.max(firstSection, holding.firstSection);
-    const till = Math.min(end, holding.firstSection + holding.sectionCount);
-    return from >= till ? [] : [{ ...holding, firstSection: toSectionId(from), sectionCount: till - from }];
+    throw invalid(`sections ${show(range)} are not all in this set, which has 0..${count - 1}`);
+  return view.ownedRanges.flatMap((owned): readonly OwnedRange[] => {
+    const from = Math.max(firstSection, owned.firstSection);
+    const till = Math.min(end, owned.firstSection + owned.sectionCount);
+    return from >= till ? [] : [{ ...owned, firstSection: toSectionId(from), sectionCount: till - from }];
   });
 }
 
-/** It has them and keeps them, or is about to get them. */
-function isAt({ holder, next }: Holding, to: Candidate): boolean {
-  return next === undefined ? holder === to.incarnation : next === to.incarnation;
+/** Whether the target owns the range and keeps it, or is about to receive it. */
+function isAt({ ownerIncarnation, next }: OwnedRange, to: Candidate): boolean {
+  return next === undefined ? ownerIncarnation === to.incarnation : next === to.incarnation;
 }
 
-function requireLiving({ living }: Situation, holdings: readonly Holding[]): void {
-  const silent = holdings.find(({ holder }) => holder !== undefined && !living.has(holder));
+function requireLiveOwners({ live }: PlannerInput, ownedRanges: readonly OwnedRange[]): void {
+  const silent = ownedRanges.find(({ ownerIncarnation }) => ownerIncarnation !== undefined && !live.has(ownerIncarnation));
   if (silent === undefined) return;
-  throw unavailable(`section ${silent.firstSection} is with ${silent.holderId}, which is silent, and its lease is not surely over; ask again`);
+  throw unavailable(`section ${silent.firstSection} is with ${silent.ownerId}, which is silent, and its lease may still be valid; try again`);
 }
 
-function movesTo(to: Candidate, spans: readonly SectionSpan[]): readonly Move[] {
-  return spans.map(({ firstSection, sectionCount }) => ({ firstSection, sectionCount, to }));
+function movesTo(to: Candidate, ranges: readonly SectionRange[]): readonly Move[] {
+  return ranges.map(({ firstSection, sectionCount }) => ({ firstSection, sectionCount, to }));
 }
 
-function show({ firstSection, sectionCount }: SectionRun): string {
+function show({ firstSection, sectionCount }: RequestedRange): string {
   return `${firstSection}..${firstSection + sectionCount - 1}`;
 }
 
@@ -153,73 +222,4 @@ function invalid(message: string): SeqError {
 
 function unavailable(message: string): SeqError {
   return new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs: 500 });
-}
-
-/** Wishes of operators that wait or are under way; more are refused. */
-const WISHES_MAX = 16;
-
-interface Waiting {
-  readonly wish: Wish;
-  readonly resolve: () => void;
-  readonly reject: (error: SeqError) => void;
-}
-
-/** What operators want, one after the other, each until it is fulfilled or cannot be any more. */
-export class Wishes {
-  #waiting: Waiting[] = [];
-
-  /** Resolves once its first part is committed, or nothing of it is left to do. */
-  add(wish: Wish): Promise<void> {
-    return new Promise((resolve, reject) => {
-      if (this.#waiting.length >= WISHES_MAX)
-        return reject(new SeqError('RESOURCE_EXHAUSTED', `${WISHES_MAX} wishes of operators are under way`, { retryAfterMs: 1_000 }));
-      this.#waiting.push({ wish, resolve, reject });
-    });
-  }
-
-  /** The next part of the first one that has something to do; undefined: none has, now. */
-  next(situation: Situation): (OperatorStep & { readonly wish: Wish }) | undefined {
-    for (let first = this.#waiting[0]; first !== undefined; first = this.#waiting[0]) {
-      const step = stepOf(first.wish, situation);
-      if (step instanceof SeqError) this.#drop(first, step);
-      else if (step.moves.length > 0) return { ...step, wish: first.wish };
-      else if (step.isPart) return undefined;
-      else this.#fulfilled(first);
-    }
-    return undefined;
-  }
-
-  /** A part of it was applied. */
-  decided(wish: Wish): void {
-    this.#waiting.find((each) => each.wish === wish)?.resolve();
-  }
-
-  /** Gives all of them up. */
-  rejectAll(error: SeqError): void {
-    for (const each of this.#waiting) this.#drop(each, error);
-  }
-
-  #fulfilled(waiting: Waiting): void {
-    this.#remove(waiting);
-    waiting.resolve();
-  }
-
-  #drop(waiting: Waiting, error: SeqError): void {
-    this.#remove(waiting);
-    // Who was answered already does not hear it.
-    waiting.reject(error);
-  }
-
-  #remove(waiting: Waiting): void {
-    this.#waiting = this.#waiting.filter((each) => each !== waiting);
-  }
-}
-
-function stepOf(wish: Wish, situation: Situation): OperatorStep | SeqError {
-  try {
-    return wish.next(situation);
-  } catch (error) {
-    if (error instanceof SeqError) return error;
-    throw error;
-  }
 }

@@ -1,105 +1,113 @@
 import type { Instant } from '../base/clock.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
-import type { Health } from './liveness.js';
-import { hasMoves, type Situation, Survey, takersIn } from './planner-input.js';
-import type { Pace, Step } from './planner.js';
+import type { Liveness } from './liveness.js';
+import { hasMoves, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
+import type { Pacing, Step } from './planner.js';
 
-/** On a fresh set, time without a newcomer before sections are dealt out, in ms: so that all who start together get some. */
+/** A new set is assigned once no new AllocSvr has appeared for this long, so all that start together get a share. */
 const SETTLE_MS = 500;
-/** The same while some that are registered were not heard yet, or that are awaited have not come, in ms. */
+/** Replaces SETTLE_MS while registered or expected AllocSvrs are still missing. */
 const SETTLE_MAX_MS = 3_000;
-/** Sections whose counters somebody has wait so long for that one, in ms, from when others could take them: a restart of all takes its time. */
-const HEIR_WAIT_MS = 10_000;
-/** Living owners keep their sections until no newcomer came and nothing was decided for this long, in ms: no thrashing. */
+/**
+ * How long sections wait for the AllocSvr that has their counters, from the moment another could take them. This leaves
+ * time to restart the whole cluster.
+ */
+const COUNTER_HOLDER_WAIT_MS = 10_000;
+/** Rebalancing needs this long without a new AllocSvr or a decision, which prevents thrashing. */
 const REBALANCE_QUIET_MS = 2_000;
-/** Once level, differences of load alone do not move anything for this long, in ms. */
-const LEVEL_FOR_MS = 60_000;
-/** On an unchanged version the living are looked at for imbalance so often, in ms: a plan of a large set is not free. */
-const LEVEL_LOOK_EVERY_MS = 5_000;
-/** Planned moves of which none was done for this long, in ms, are called off. */
+/** After a rebalance, changes in load alone move nothing for this long. */
+const REBALANCE_COOLDOWN_MS = 60_000;
+/** How often balance is checked while the version is unchanged. Planning a large set is expensive. */
+const BALANCE_CHECK_EVERY_MS = 5_000;
+/** Planned moves are cancelled if none completes for this long. */
 const STUCK_AFTER_MS = 10_000;
 
-/** When it is time for what can wait. Pure: it is told the time. */
-export class Rhythm {
-  readonly #health: Health;
+/** Decides when work that is not urgent is due. It reads no clock; the caller passes the time. */
+export class RebalancePacer {
+  readonly #liveness: Liveness;
   readonly #allocsAwaited: number;
-  /** What the last look saw. */
+  /** The state at the last evaluation. */
   #seen: { readonly version: Version; readonly members: string; readonly atMs: number } = { version: NO_VERSION, members: '', atMs: 0 };
   #decidedAtMs = Number.NEGATIVE_INFINITY;
-  /** The last decision was one part of several: the next need not wait for quiet. */
-  #goesOn = false;
-  /** Since when moves are under way and nothing has changed. */
+  /** The last decision was one of several batches, so the next needs no quiet period. */
+  #hasMore = false;
+  /** Since when planned moves have made no progress. */
   #stuck: { readonly version: Version; readonly sinceMs: number } | undefined;
-  /** Among whom sections were spread last, or placed by an operator: until when that stays. */
+  /** The targets at the last rebalance or operator move, and until when that placement is kept. */
   #placed: { readonly members: string; readonly untilMs: number } | undefined;
-  /** The last look that found everything level enough. */
-  #foundLevel: { readonly version: Version; readonly members: string; readonly atMs: number } | undefined;
-  #heirsAwaitedSinceMs: number | undefined;
+  /** The last evaluation that found the cluster balanced. */
+  #foundBalanced: { readonly version: Version; readonly members: string; readonly atMs: number } | undefined;
+  #counterHolderAwaitedSinceMs: number | undefined;
 
-  /** `allocsAwaited`: as ArbiterOptions has it. */
-  constructor(health: Health, allocsAwaited: number) {
-    this.#health = health;
+  /** ArbiterOptions describes `allocsAwaited`. */
+  constructor(liveness: Liveness, allocsAwaited: number) {
+    this.#liveness = liveness;
     this.#allocsAwaited = allocsAwaited;
   }
 
-  /** May what has no owner be dealt out, and is somebody waited for who has the counters of some of it? */
-  patienceFor({ view, living }: Pick<Situation, 'view' | 'living'>, now: Instant): { readonly isSettled: boolean; readonly awaitsHeirs: boolean } {
-    const isAwaited = view.holdings.some(({ heir }) => heir !== undefined) && view.allocs.some(({ incarnation }) => living.has(incarnation));
-    if (!isAwaited) this.#heirsAwaitedSinceMs = undefined;
-    else this.#heirsAwaitedSinceMs ??= now.monoMs;
-    const awaitsHeirs = this.#heirsAwaitedSinceMs !== undefined && now.monoMs - this.#heirsAwaitedSinceMs < HEIR_WAIT_MS;
-    return { isSettled: this.settleLeftMs({ view, living }, now) === 0, awaitsHeirs };
+  /** Whether unassigned sections may be assigned yet, and whether they still wait for their counter holder. */
+  waitsFor(
+    { view, live }: Pick<PlannerInput, 'view' | 'live'>,
+    now: Instant,
+  ): { readonly isSettled: boolean; readonly waitsForCounterHolder: boolean } {
+    const isAwaited =
+      view.ownedRanges.some(({ counterHolder }) => counterHolder !== undefined) && view.allocs.some(({ incarnation }) => live.has(incarnation));
+    if (!isAwaited) this.#counterHolderAwaitedSinceMs = undefined;
+    else this.#counterHolderAwaitedSinceMs ??= now.monoMs;
+    const waitsForCounterHolder =
+      this.#counterHolderAwaitedSinceMs !== undefined && now.monoMs - this.#counterHolderAwaitedSinceMs < COUNTER_HOLDER_WAIT_MS;
+    return { isSettled: this.settleLeftMs({ view, live }, now) === 0, waitsForCounterHolder };
   }
 
-  /** A fresh set: whoever starts at the same time should get a share. Milliseconds until sections are dealt out. */
-  settleLeftMs({ view, living }: Pick<Situation, 'view' | 'living'>, now: Instant): number {
-    if (view.holdings.some(({ holder }) => holder !== undefined)) return 0;
-    const isWhole = view.allocs.length >= this.#allocsAwaited && view.allocs.every(({ incarnation }) => living.has(incarnation));
-    if (isWhole && this.#allocsAwaited > 0) return 0;
-    return Math.max(0, (isWhole ? SETTLE_MS : SETTLE_MAX_MS) - this.#health.quietMs(now));
+  /** Time until a new set gets its first assignment. The delay gives a share to all AllocSvrs that start together. */
+  settleLeftMs({ view, live }: Pick<PlannerInput, 'view' | 'live'>, now: Instant): number {
+    if (view.ownedRanges.some(({ ownerIncarnation }) => ownerIncarnation !== undefined)) return 0;
+    const isComplete = view.allocs.length >= this.#allocsAwaited && view.allocs.every(({ incarnation }) => live.has(incarnation));
+    if (isComplete && this.#allocsAwaited > 0) return 0;
+    return Math.max(0, (isComplete ? SETTLE_MS : SETTLE_MAX_MS) - this.#liveness.quietMs(now));
   }
 
-  paceOf(situation: Situation, now: Instant): Pace {
-    const seen = { version: situation.view.version, members: membersOf(situation), atMs: now.monoMs };
+  pacingOf(input: PlannerInput, now: Instant): Pacing {
+    const seen = { version: input.view.version, members: membersOf(input), atMs: now.monoMs };
     this.#seen = seen;
-    const isQuiet = this.#health.quietMs(now) >= REBALANCE_QUIET_MS && now.monoMs - this.#decidedAtMs >= REBALANCE_QUIET_MS;
-    const found = this.#foundLevel;
-    const wasFoundLevel =
-      found !== undefined && isSame(found.version, seen.version) && found.members === seen.members && seen.atMs - found.atMs < LEVEL_LOOK_EVERY_MS;
-    // Who went and came back did come: as a list it would be the old one again.
+    const isQuiet = this.#liveness.quietMs(now) >= REBALANCE_QUIET_MS && now.monoMs - this.#decidedAtMs >= REBALANCE_QUIET_MS;
+    const found = this.#foundBalanced;
+    const wasFoundBalanced =
+      found !== undefined && isSame(found.version, seen.version) && found.members === seen.members && seen.atMs - found.atMs < BALANCE_CHECK_EVERY_MS;
+    // Clear it now, or an AllocSvr that leaves and returns would restore the old list and go unnoticed.
     if (this.#placed?.members !== seen.members) this.#placed = undefined;
     const stays = this.#placed !== undefined && seen.atMs < this.#placed.untilMs;
-    return { isQuiet: this.#goesOn || (isQuiet && !wasFoundLevel && !stays), isStuck: this.#isStuck(situation, now) };
+    return { isQuiet: this.#hasMore || (isQuiet && !wasFoundBalanced && !stays), isStuck: this.#isStuck(input, now) };
   }
 
-  /** What was planned at the pace of the last look. */
-  planned(step: Step, { isQuiet }: Pace): void {
+  /** Records the step that the last evaluation planned. */
+  planned(step: Step, { isQuiet }: Pacing): void {
     if (step.kind !== 'none') return;
-    if (isQuiet && !step.goesOn) this.#foundLevel = this.#seen;
-    this.#goesOn &&= step.goesOn;
+    if (isQuiet && !step.hasMore) this.#foundBalanced = this.#seen;
+    this.#hasMore &&= step.hasMore;
   }
 
-  /** The decision of the last look was applied; `isWish`: an operator's. */
-  decided({ goesOn, isLevelling, isWish }: { goesOn: boolean; isLevelling: boolean; isWish: boolean }, nowMs: number): void {
+  /** Records that the last evaluation's decision was applied. */
+  decided({ hasMore, isRebalance, isOperatorRequest }: { hasMore: boolean; isRebalance: boolean; isOperatorRequest: boolean }, nowMs: number): void {
     const { members } = this.#seen;
     this.#decidedAtMs = nowMs;
-    this.#goesOn = goesOn && !isWish;
-    // What an operator has placed stays until somebody comes or goes.
-    if (isWish) this.#placed = { members, untilMs: Number.POSITIVE_INFINITY };
-    else if (isLevelling && !goesOn) this.#placed = { members, untilMs: nowMs + LEVEL_FOR_MS };
+    this.#hasMore = hasMore && !isOperatorRequest;
+    // An operator's placement is kept until an AllocSvr joins or leaves.
+    if (isOperatorRequest) this.#placed = { members, untilMs: Number.POSITIVE_INFINITY };
+    else if (isRebalance && !hasMore) this.#placed = { members, untilMs: nowMs + REBALANCE_COOLDOWN_MS };
   }
 
-  #isStuck(situation: Situation, { monoMs }: Instant): boolean {
-    const { version } = situation.view;
-    if (!hasMoves(situation.view) || new Survey(situation).movingCount === 0) this.#stuck = undefined;
+  #isStuck(input: PlannerInput, { monoMs }: Instant): boolean {
+    const { version } = input.view;
+    if (!hasMoves(input.view) || new PlacementIndex(input).movingCount === 0) this.#stuck = undefined;
     else if (this.#stuck === undefined || !isSame(this.#stuck.version, version)) this.#stuck = { version, sinceMs: monoMs };
     return this.#stuck !== undefined && monoMs - this.#stuck.sinceMs >= STUCK_AFTER_MS;
   }
 }
 
-/** Who could have sections: when somebody comes or goes, it is another list. */
-function membersOf(situation: Situation): string {
-  return takersIn(situation)
+/** A key for the eligible targets that changes whenever one joins or leaves. */
+function membersOf(input: PlannerInput): string {
+  return eligibleTargets(input)
     .map(({ incarnation }) => incarnation)
     .join();
 }

@@ -1,77 +1,77 @@
 import type { AllocId, Incarnation } from '../model/ids.js';
-import { type Piece, piecesOf, type Taker, weightsOf } from './balancer.js';
-import type { Candidate, ClusterView, Holding, LoadMap } from './cluster-view.js';
+import { type WeightedRange, weightedRangesOf, type Target, weightsOf } from './balancer.js';
+import type { Candidate, ClusterView, OwnedRange, LoadMap } from './cluster-view.js';
 
-/** Everything that a plan follows from: the same situation always makes the same plan. */
-export interface Situation {
+/** Everything that the planner reads. The same input always produces the same plan. */
+export interface PlannerInput {
   readonly view: ClusterView;
-  /** Newest runs, draining ones too, that were heard within their lease. */
-  readonly living: ReadonlySet<Incarnation>;
-  /** Runs whose lease is surely over, or that were seen to end: what they hold may be given away. */
+  /** Newest incarnations, including draining ones, that renewed within the last lease period. */
+  readonly live: ReadonlySet<Incarnation>;
+  /** Incarnations whose lease has certainly expired or that were reported dead. Their sections may be reassigned. */
   readonly expired: ReadonlySet<Incarnation>;
-  /** Newest runs that missed two renewals or more. */
+  /** Newest incarnations that missed at least two renewals. */
   readonly silent: ReadonlySet<Incarnation>;
-  /** Newest runs that were heard a short while ago: the brake counts them, though they hold nothing any more. */
-  readonly remembered: ReadonlySet<Incarnation>;
+  /** Newest incarnations that renewed recently. They count towards a mass failure even if they own nothing now. */
+  readonly recentlyLive: ReadonlySet<Incarnation>;
   readonly loads: LoadMap;
-  /** False while a fresh set waits for more AllocSvrs: what has no owner and no heir is not dealt out yet. */
+  /** False while a new set waits for more AllocSvrs. Sections with no owner and no counter holder stay unassigned. */
   readonly isSettled: boolean;
-  /** Sections whose counters somebody has who is not there wait for that one. */
-  readonly awaitsHeirs: boolean;
+  /** Sections still wait for the absent AllocSvr that has their counters. */
+  readonly waitsForCounterHolder: boolean;
 }
 
-/** Who could be given sections now: living, and not about to stop. */
-export function takersIn({ view, living }: Situation): readonly Candidate[] {
-  return view.allocs.filter(({ incarnation }) => living.has(incarnation));
+/** The AllocSvrs that are live and not draining. */
+export function eligibleTargets({ view, live }: PlannerInput): readonly Candidate[] {
+  return view.allocs.filter(({ incarnation }) => live.has(incarnation));
 }
 
-/** Nobody serves it, and nobody can come back to it. */
-export function isOrphan({ expired }: Situation, { holder }: Holding): boolean {
-  return holder === undefined || expired.has(holder);
+/** Whether the range has no owner, or one whose lease has expired. */
+export function isOrphan({ expired }: PlannerInput, { ownerIncarnation }: OwnedRange): boolean {
+  return ownerIncarnation === undefined || expired.has(ownerIncarnation);
 }
 
-/** A planned move is under way, or was: quicker to say than how many. */
-export function hasMoves({ holdings }: ClusterView): boolean {
-  return holdings.some(({ next }) => next !== undefined);
+/** Whether any range has a planned move, even a stale one. This is cheaper than counting them. */
+export function hasMoves({ ownedRanges }: ClusterView): boolean {
+  return ownedRanges.some(({ next }) => next !== undefined);
 }
 
-/** The holdings in pieces, with what each run has or is about to get. */
-export class Survey {
-  readonly pieces: readonly Piece[];
-  /** Sections on their way by planned moves that can come to their end. */
+/** The weighted ranges of the set, and the weight that each incarnation owns or is about to receive. */
+export class PlacementIndex {
+  readonly ranges: readonly WeightedRange[];
+  /** Sections with a planned move that can still complete. */
   readonly movingCount: number;
   readonly #mayMoveTo: ReadonlySet<Incarnation>;
   readonly #weightAt = new Map<Incarnation, number>();
 
-  constructor(situation: Situation) {
-    const { view, expired, loads } = situation;
+  constructor(input: PlannerInput) {
+    const { view, expired, loads } = input;
     this.#mayMoveTo = new Set(view.allocs.map(({ incarnation }) => incarnation).filter((incarnation) => !expired.has(incarnation)));
-    this.pieces = piecesOf(view.holdings, weightsOf(loads));
+    this.ranges = weightedRangesOf(view.ownedRanges, weightsOf(loads));
     let movingCount = 0;
-    for (const { holding, sectionCount, weight } of this.pieces) {
-      if (isOrphan(situation, holding)) continue;
-      const at = this.isMoving(holding) ? holding.next : holding.holder;
+    for (const { owned, sectionCount, weight } of this.ranges) {
+      if (isOrphan(input, owned)) continue;
+      const at = this.isMoving(owned) ? owned.next : owned.ownerIncarnation;
       if (at === undefined) continue;
       this.#weightAt.set(at, (this.#weightAt.get(at) ?? 0) + sectionCount * weight);
-      if (this.isMoving(holding)) movingCount += sectionCount;
+      if (this.isMoving(owned)) movingCount += sectionCount;
     }
     this.movingCount = movingCount;
   }
 
-  /** A planned move goes to a run that may have it, and that is not known to be lost: silence alone is not enough. */
-  isMoving({ next }: Holding): boolean {
+  /** Whether the range is moving to a target that is joined and has not expired. A merely silent target counts. */
+  isMoving({ next }: OwnedRange): boolean {
     return next !== undefined && this.#mayMoveTo.has(next);
   }
 
-  takers(candidates: readonly Candidate[]): readonly Taker[] {
+  targets(candidates: readonly Candidate[]): readonly Target[] {
     return candidates.map((to) => ({ to, weight: this.#weightAt.get(to.incarnation) ?? 0 }));
   }
 }
 
-/** Every AllocSvr that the view knows, standbys aside, in order. */
-export function primariesIn({ allocs, draining, holdings, policy }: ClusterView): readonly AllocId[] {
+/** All AllocSvrs of the view except standbys, in id order. */
+export function primariesIn({ allocs, draining, ownedRanges, policy }: ClusterView): readonly AllocId[] {
   const ids = new Set([...allocs, ...draining].map(({ id }) => id));
-  for (const { holderId } of holdings) if (holderId !== undefined) ids.add(holderId);
+  for (const { ownerId } of ownedRanges) if (ownerId !== undefined) ids.add(ownerId);
   for (const id of policy.standbys) ids.delete(id);
   return [...ids].sort();
 }

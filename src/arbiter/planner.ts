@@ -1,331 +1,336 @@
+import { assert } from '../base/assert.js';
 import type { AllocId, Incarnation } from '../model/ids.js';
-import { bounded, bySection, deal, type Dealt, joined, level, type Piece, type Taker, weightOf } from './balancer.js';
-import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type SectionSpan } from './cluster-view.js';
-import { type Brake, brakeOf, showBrake } from './liveness.js';
-import { hasMoves, isOrphan, primariesIn, type Situation, Survey, takersIn } from './planner-input.js';
+import {
+  limitSections,
+  bySection,
+  assign,
+  type Assignment,
+  mergeAdjacent,
+  rebalance,
+  type WeightedRange,
+  type Target,
+  weightOf,
+} from './balancer.js';
+import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type SectionRange } from './cluster-view.js';
+import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
+import { hasMoves, isOrphan, primariesIn, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
+import { type Cause, REASONS, withNames } from './reasons.js';
 
-/** A plan that takes sections from runs that are over: they must not renew while it is decided. */
-export interface Takeover extends Plan {
-  readonly from: ReadonlySet<Incarnation>;
-}
-
-type Cause = 'reportedDead' | 'leaseOver' | 'formerRuns' | 'noOwner';
-
-interface Orphan {
-  readonly piece: Piece;
-  readonly cause: Cause;
-}
-
-/**
- * Who takes the sections that nobody can serve: whatever has no owner, or one whose lease is surely over, or that is dead.
- * Sections with a living owner do not move. What an owner gave back with its counters goes back to it when it lives: then
- * a clean restart of everything jumps nobody.
- */
-export function planAssignment(situation: Situation): Takeover {
-  const none = { ...NO_PLAN, from: new Set<Incarnation>() };
-  if (!situation.view.holdings.some((holding) => isOrphan(situation, holding))) return none;
-  const survey = new Survey(situation);
-  const brake = brakeOf(situation);
-  const orphans = orphansOf(situation, survey).filter((orphan) => !isWithheld(situation, brake, orphan));
-  const takers = survey.takers(takersIn(situation));
-  const { heirs, others } = toHeirs(orphans, takers);
-  const dealt = [...heirs, ...dealToSuccessors(situation, others, takers)];
-  if (dealt.length === 0) return none;
-  const from = new Set(dealt.flatMap(({ piece }) => piece.holding.holder ?? []));
-  return { ...planOf(dealt, assignmentReason(situation, orphans, dealt)), from };
-}
-
-/**
- * Planned moves that come to nothing, because whom they go to is lost: their living owners keep them. `isStuck`: none of
- * those under way gets on, so all are called off.
- */
-export function planCancel(situation: Situation, { isStuck }: { readonly isStuck: boolean }): Plan {
-  if (!hasMoves(situation.view)) return NO_PLAN;
-  const owners = new Map(takersIn(situation).map((owner) => [owner.incarnation, owner]));
-  const survey = new Survey(situation);
-  const dealt = survey.pieces.flatMap((piece): readonly Dealt[] => {
-    const { holder, next } = piece.holding;
-    const to = holder === undefined || next === undefined ? undefined : owners.get(holder);
-    return to === undefined || (survey.isMoving(piece.holding) && !isStuck) ? [] : [{ piece, to }];
-  });
-  return planOf(dealt, `${REASONS.calledOff}: ${isStuck ? 'planned moves do not get on' : 'whom the sections were to go to is lost'}`);
-}
-
-/** A plan for as many sections as may be on their way together; `isPart`: there is more to move. */
-export interface Batch extends Plan {
-  readonly isPart: boolean;
-}
-
-/**
- * What an AllocSvr that is about to stop still has, to the others: all of it in one plan. It serves on until each section has gone, and those that
- * nobody used go by ranges, so the bound on moves that are on their way is for others.
- */
-export function planDrain(situation: Situation): Plan {
-  const { view, living } = situation;
-  const leaving = new Set(view.draining.map(({ incarnation }) => incarnation).filter((incarnation) => living.has(incarnation)));
-  const takers = idleOnesLast(situation);
-  if (leaving.size === 0 || takers.length === 0) return NO_PLAN;
-  const survey = new Survey(situation);
-  const pieces = survey.pieces.filter(({ holding }) => holding.holder !== undefined && leaving.has(holding.holder) && !survey.isMoving(holding));
-  const dealt = deal(pieces, survey.takers(takers));
-  return planOf(dealt, withNames(REASONS.draining, ownersOf(dealt)));
-}
-
-/** What makes the living level. Nothing, when it is not worth it or when a section has no living owner. */
-export function planRebalance(situation: Situation): Batch {
-  const survey = new Survey(situation);
-  const { batch, isPart } = batchOf(planLevel(situation, survey, false), situation, survey);
-  return { moves: batch, reason: batch.length === 0 ? '' : REASONS.spread, isPart };
-}
-
-/** All that makes the living level for an operator: small differences count, and standbys give back what they took over. */
-export function planLevelling(situation: Situation): readonly Move[] {
-  return planLevel(situation, new Survey(situation), true);
-}
-
-/** The first part of it that may be on its way now; none while more than half of what may be still is, so that batches are few. */
-export function batchOf<Span extends SectionSpan>(
-  spans: readonly Span[],
-  { view: { policy } }: Situation,
-  { movingCount }: Survey,
-): { readonly batch: readonly Span[]; readonly isPart: boolean } {
-  const room = policy.movesInFlightMax - movingCount;
-  const isRoomy = room * 2 >= policy.movesInFlightMax;
-  return { batch: isRoomy ? bounded(spans, room) : [], isPart: sectionsIn(spans) > (isRoomy ? room : 0) };
-}
-
-function planLevel(situation: Situation, survey: Survey, isForced: boolean): readonly Move[] {
-  const { view, living } = situation;
-  // Nothing goes back from a standby by itself: one switch is enough (article, "Disaster 1.0").
-  if (view.policy.placement === 'primary-standby' && !isForced) return [];
-  const isServed = view.holdings.every(({ holder }) => holder !== undefined && living.has(holder));
-  const takers = idleOnesLast(situation);
-  if (takers.length === 0 || (!isForced && !isServed)) return [];
-  const joinedIn = new Set(takersIn(situation).map(({ incarnation }) => incarnation));
-  const pieces = survey.pieces.filter(
-    ({ holding }) => holding.holder !== undefined && joinedIn.has(holding.holder) && !survey.isMoving(holding) && !holding.isPinned,
-  );
-  const fixed = new Map(survey.takers(takers).map(({ to, weight }) => [to.incarnation, weight]));
-  for (const { holding, sectionCount, weight } of pieces) {
-    const all = holding.holder === undefined ? undefined : fixed.get(holding.holder);
-    if (holding.holder !== undefined && all !== undefined) fixed.set(holding.holder, all - sectionCount * weight);
-  }
-  return level({ pieces, fixed, takers, isForced });
-}
-
-function orphansOf({ view, expired }: Situation, { pieces }: Survey): readonly Orphan[] {
-  const newest = new Set([...view.allocs, ...view.draining].map(({ incarnation }) => incarnation));
-  return pieces.flatMap((piece): readonly Orphan[] => {
-    const { holder } = piece.holding;
-    if (holder === undefined) return [{ piece, cause: 'noOwner' }];
-    if (!expired.has(holder)) return [];
-    if (view.dead.has(holder)) return [{ piece, cause: 'reportedDead' }];
-    return [{ piece, cause: newest.has(holder) ? 'leaseOver' : 'formerRuns' }];
-  });
-}
-
-/**
- * The brake takes nothing from the silent, who may come back. What has no owner, a dead one, or one that its own successor
- * has replaced, nobody comes back to.
- */
-function isWithheld({ view, living, isSettled, awaitsHeirs }: Situation, brake: Brake | undefined, { piece: { holding }, cause }: Orphan): boolean {
-  if (cause !== 'noOwner') return cause === 'leaseOver' && brake !== undefined;
-  const { heir } = holding;
-  if (heir === undefined) return !isSettled;
-  if (!awaitsHeirs || view.allocs.some(({ id, incarnation }) => id === heir && living.has(incarnation))) return false;
-  // While it still gives other sections away it can hand over the counters of these too.
-  const leaving = view.draining.find(({ id, incarnation }) => id === heir && living.has(incarnation));
-  return leaving === undefined || !view.holdings.some(({ holder }) => holder === leaving.incarnation);
-}
-
-function toHeirs(orphans: readonly Orphan[], takers: readonly Taker[]): { readonly heirs: readonly Dealt[]; readonly others: readonly Piece[] } {
-  const takerOf = new Map(takers.map((taker) => [taker.to.id, taker]));
-  const heirs: Dealt[] = [];
-  const others: Piece[] = [];
-  for (const { piece } of orphans) {
-    const taker = piece.holding.heir === undefined ? undefined : takerOf.get(piece.holding.heir);
-    if (taker === undefined) {
-      others.push(piece);
-      continue;
-    }
-    taker.weight += weightOf([piece]);
-    heirs.push({ piece, to: taker.to });
-  }
-  return { heirs, others };
-}
-
-/** Each owner's pieces to those who may take them over; owners with the same successors are dealt out together. */
-function dealToSuccessors(situation: Situation, pieces: readonly Piece[], takers: readonly Taker[]): readonly Dealt[] {
-  const takerOf = new Map(takers.map((taker) => [taker.to.id, taker]));
-  const groups = new Map<string, { readonly takers: readonly Taker[]; readonly pieces: Piece[] }>();
-  const groupOf = (owner: AllocId | undefined): { readonly pieces: Piece[] } => {
-    const successors = successorsOf(situation, owner);
-    const key = successors.map(({ id }) => id).join();
-    const group = groups.get(key) ?? { takers: successors.flatMap(({ id }) => takerOf.get(id) ?? []), pieces: [] };
-    groups.set(key, group);
-    return group;
-  };
-  const byOwner = new Map<AllocId | undefined, { readonly pieces: Piece[] }>();
-  for (const piece of pieces) {
-    const { holderId: owner } = piece.holding;
-    const group = byOwner.get(owner) ?? groupOf(owner);
-    byOwner.set(owner, group);
-    group.pieces.push(piece);
-  }
-  return [...groups.values()].flatMap((group) => (group.takers.length === 0 ? [] : deal(group.pieces, group.takers)));
-}
-
-function assignmentReason({ view }: Situation, orphans: readonly Orphan[], dealt: readonly Dealt[]): string {
-  const given = new Set(dealt.map(({ piece }) => piece.holding));
-  const ownersFor = (wanted: Cause): AllocId[] =>
-    orphans.flatMap(({ piece: { holding }, cause }) => (cause === wanted && given.has(holding) ? (holding.holderId ?? []) : []));
-  const hasCause = (wanted: Cause): boolean => orphans.some(({ piece, cause }) => cause === wanted && given.has(piece.holding));
-  const causes = (['reportedDead', 'leaseOver', 'formerRuns', 'noOwner'] as const).filter(hasCause);
-  const { standbys } = view.policy;
-  // Its own sections are nothing that it takes over.
-  const takingOver = dealt.filter(
-    ({ piece: { holding }, to }) => standbys.includes(to.id) && holding.holderId !== undefined && holding.holderId !== to.id,
-  );
-  const named = causes.map((cause) => (cause === 'formerRuns' ? REASONS[cause] : withNames(REASONS[cause], ownersFor(cause))));
-  const standby = takingOver.length === 0 ? [] : [withNames(REASONS.standbyTakesOver, idsOf(takingOver))];
-  return [...standby, ...named].join('; ');
-}
-
-function planOf(dealt: readonly Dealt[], reason: string): Plan {
-  if (dealt.length === 0) return NO_PLAN;
-  const moves = [...dealt].sort((one, other) => bySection(one.piece, other.piece));
-  return { moves: joined(moves.map(({ piece: { firstSection, sectionCount }, to }) => ({ firstSection, sectionCount, to }))), reason };
-}
-
-function ownersOf(dealt: readonly Dealt[]): readonly AllocId[] {
-  return dealt.flatMap(({ piece }) => piece.holding.holderId ?? []);
-}
-
-function idsOf(dealt: readonly Dealt[]): readonly AllocId[] {
-  return dealt.map(({ to }) => to.id);
-}
+const PAUSED = 'paused by an operator';
+const NO_INCARNATIONS: ReadonlySet<Incarnation> = new Set();
 
 /** What should be done now, and why. */
 export type Step =
   | {
       readonly kind: 'assign' | 'planMove';
       readonly moves: readonly Move[];
+      readonly cause: Cause;
       readonly reason: string;
-      /** Runs that it takes sections from without their help: they must not renew while it is decided. */
+      /** Incarnations that lose sections without a handoff. They must not renew while the decision is pending. */
       readonly from: ReadonlySet<Incarnation>;
-      /** More of the same is to come: the next part need not wait for quiet. */
-      readonly goesOn: boolean;
-      /** It makes the living level, and that for a while. */
-      readonly isLevelling: boolean;
+      /** More batches follow, and they need no quiet period. */
+      readonly hasMore: boolean;
+      /** The step rebalances. Its last batch starts the cooldown. */
+      readonly isRebalance: boolean;
     }
-  | { readonly kind: 'none'; readonly goesOn: boolean };
+  | { readonly kind: 'none'; readonly hasMore: boolean };
 
-export interface Outlook {
+export interface PlanResult {
   readonly step: Step;
-  /** Why something is left alone that would be done otherwise, in words; undefined: nothing holds decisions back. */
-  readonly heldBy: string | undefined;
+  /** Why decisions are blocked, or `undefined` if they are not. */
+  readonly blockedBy: string | undefined;
 }
 
-/** The living are made level only when nothing has changed for a while; moves are stuck when none of them gets on for a while. */
-export interface Pace {
+/** The pacer's input to the planner: whether it may rebalance, and whether planned moves have stopped progressing. */
+export interface Pacing {
   readonly isQuiet: boolean;
   readonly isStuck: boolean;
 }
 
-const PAUSED = 'paused by an operator';
-const NOBODY: ReadonlySet<Incarnation> = new Set();
-
-/**
- * The next step, by importance: give away what nobody can serve, call off moves that come to nothing, empty who is about
- * to stop, and when all is quiet spread evenly. Pure.
- */
-export function nextStep(situation: Situation, pace: Pace): Outlook {
-  if (situation.view.policy.isPaused) return { step: { kind: 'none', goesOn: false }, heldBy: PAUSED };
-  const brake = brakeOf(situation);
-  return { step: stepOf(situation, pace, brake !== undefined), heldBy: brake && showBrake(brake) };
+/** A plan that takes sections from the expired incarnations `from`, which must not renew while it is pending. */
+export interface TakeoverPlan extends Plan {
+  /** Absent if there are no moves. */
+  readonly cause?: Cause;
+  readonly from: ReadonlySet<Incarnation>;
 }
 
-/** What would be done, were it not paused. */
-export function outlookOf(situation: Situation): Outlook {
-  const { view } = situation;
-  const { step, heldBy } = nextStep(
-    { ...situation, view: { ...view, policy: { ...view.policy, isPaused: false } } },
+/** A plan limited by `movesInFlightMax`. `hasMore` is true if further batches follow. */
+export interface Batch extends Plan {
+  readonly hasMore: boolean;
+}
+
+type OrphanCause = 'reportedDead' | 'leaseOver' | 'formerRuns' | 'noOwner';
+
+interface Orphan {
+  readonly range: WeightedRange;
+  readonly cause: OrphanCause;
+}
+
+/**
+ * Chooses the next step, in order of priority: assign orphaned sections, cancel moves that cannot complete, drain, and
+ * rebalance if the cluster is quiet. The function is pure.
+ */
+export function nextStep(input: PlannerInput, pacing: Pacing): PlanResult {
+  if (input.view.policy.isPaused) return { step: { kind: 'none', hasMore: false }, blockedBy: PAUSED };
+  const massFailure = detectMassFailure(input);
+  return { step: stepOf(input, pacing, massFailure !== undefined), blockedBy: massFailure && showMassFailure(massFailure) };
+}
+
+/** Returns the step that would be next if the arbiter were not paused. */
+export function previewStep(input: PlannerInput): PlanResult {
+  const { view } = input;
+  const { step, blockedBy } = nextStep(
+    { ...input, view: { ...view, policy: { ...view.policy, isPaused: false } } },
     { isQuiet: true, isStuck: false },
   );
-  return { step, heldBy: view.policy.isPaused ? PAUSED : heldBy };
+  return { step, blockedBy: view.policy.isPaused ? PAUSED : blockedBy };
 }
 
-function stepOf(situation: Situation, { isQuiet, isStuck }: Pace, isBraking: boolean): Step {
-  const { from, ...assignment } = planAssignment(situation);
-  if (assignment.moves.length > 0) return { kind: 'assign', ...assignment, from, goesOn: false, isLevelling: false };
-  // Planned moves can wait for better times.
-  if (isBraking) return { kind: 'none', goesOn: false };
-  const cancelled = planCancel(situation, { isStuck });
-  if (cancelled.moves.length > 0) return { kind: 'planMove', ...cancelled, from: NOBODY, goesOn: false, isLevelling: false };
-  const drained = planDrain(situation);
-  if (drained.moves.length > 0) return { kind: 'planMove', ...drained, from: NOBODY, goesOn: false, isLevelling: false };
-  if (!isQuiet) return { kind: 'none', goesOn: false };
-  const { isPart: isPartLevel, ...levelled } = planRebalance(situation);
-  if (levelled.moves.length === 0) return { kind: 'none', goesOn: isPartLevel };
-  return { kind: 'planMove', ...levelled, from: NOBODY, goesOn: isPartLevel, isLevelling: true };
+function stepOf(input: PlannerInput, { isQuiet, isStuck }: Pacing, isMassFailure: boolean): Step {
+  const { from, cause, ...assignment } = planAssignment(input);
+  if (cause !== undefined) return { kind: 'assign', ...assignment, cause, from, hasMore: false, isRebalance: false };
+  // Planned moves can wait until the mass failure is over.
+  if (isMassFailure) return { kind: 'none', hasMore: false };
+  const cancelled = planCancel(input, { isStuck });
+  if (cancelled.moves.length > 0)
+    return { kind: 'planMove', ...cancelled, cause: 'calledOff', from: NO_INCARNATIONS, hasMore: false, isRebalance: false };
+  const drained = planDrain(input);
+  if (drained.moves.length > 0) return { kind: 'planMove', ...drained, cause: 'draining', from: NO_INCARNATIONS, hasMore: false, isRebalance: false };
+  if (!isQuiet) return { kind: 'none', hasMore: false };
+  const { hasMore, ...rebalanced } = planRebalance(input);
+  if (rebalanced.moves.length === 0) return { kind: 'none', hasMore };
+  return { kind: 'planMove', ...rebalanced, cause: 'spread', from: NO_INCARNATIONS, hasMore, isRebalance: true };
 }
 
 /**
- * Who takes over what `owner` can no longer serve; undefined: nobody owned it. Empty: nobody can.
+ * Assigns the sections whose owner is missing, expired or dead. Sections with a live owner stay. Sections released with
+ * their counters return to the counter holder if it is live, so a clean restart of the cluster skips no numbers.
+ */
+export function planAssignment(input: PlannerInput): TakeoverPlan {
+  const none = { ...NO_PLAN, from: new Set<Incarnation>() };
+  if (!input.view.ownedRanges.some((owned) => isOrphan(input, owned))) return none;
+  const index = new PlacementIndex(input);
+  const massFailure = detectMassFailure(input);
+  const orphans = orphansOf(input, index).filter((orphan) => !isWithheld(input, massFailure, orphan));
+  const targets = index.targets(eligibleTargets(input));
+  const { returned, others } = assignToCounterHolders(orphans, targets);
+  const assigned = [...returned, ...assignToSuccessors(input, others, targets)];
+  if (assigned.length === 0) return none;
+  const from = new Set(assigned.flatMap(({ range }) => range.owned.ownerIncarnation ?? []));
+  const { cause, reason } = assignmentReason(input, orphans, assigned);
+  return { ...planOf(assigned, reason), cause, from };
+}
+
+/** Cancels planned moves whose target is lost, or all of them if `isStuck`. The live owners keep the sections. */
+function planCancel(input: PlannerInput, { isStuck }: { readonly isStuck: boolean }): Plan {
+  if (!hasMoves(input.view)) return NO_PLAN;
+  const owners = new Map(eligibleTargets(input).map((owner) => [owner.incarnation, owner]));
+  const index = new PlacementIndex(input);
+  const assigned = index.ranges.flatMap((range): readonly Assignment[] => {
+    const { ownerIncarnation, next } = range.owned;
+    const to = ownerIncarnation === undefined || next === undefined ? undefined : owners.get(ownerIncarnation);
+    return to === undefined || (index.isMoving(range.owned) && !isStuck) ? [] : [{ range, to }];
+  });
+  return planOf(assigned, `${REASONS.calledOff}: ${isStuck ? 'planned moves do not get on' : 'whom the sections were to go to is lost'}`);
+}
+
+/**
+ * Moves all sections off draining AllocSvrs in one plan. `movesInFlightMax` does not apply, because the owner serves
+ * each section until its handoff and releases unused sections as whole ranges.
+ */
+export function planDrain(input: PlannerInput): Plan {
+  const { view, live } = input;
+  const leaving = new Set(view.draining.map(({ incarnation }) => incarnation).filter((incarnation) => live.has(incarnation)));
+  const targets = preferredTargets(input);
+  if (leaving.size === 0 || targets.length === 0) return NO_PLAN;
+  const index = new PlacementIndex(input);
+  const ranges = index.ranges.filter(
+    ({ owned }) => owned.ownerIncarnation !== undefined && leaving.has(owned.ownerIncarnation) && !index.isMoving(owned),
+  );
+  const assigned = assign(ranges, index.targets(targets));
+  return planOf(assigned, withNames(REASONS.draining, ownersOf(assigned)));
+}
+
+/** Plans the next rebalancing batch. It is empty if the gain is too small or a section has no live owner. */
+export function planRebalance(input: PlannerInput): Batch {
+  const index = new PlacementIndex(input);
+  const { batch, hasMore } = batchOf(rebalanceMoves(input, index, false), input, index);
+  return { moves: batch, reason: batch.length === 0 ? '' : REASONS.spread, hasMore };
+}
+
+/** Plans a full rebalance for an operator. Small differences count, and standbys return what they took over. */
+export function planForcedRebalance(input: PlannerInput): readonly Move[] {
+  return rebalanceMoves(input, new PlacementIndex(input), true);
+}
+
+/**
+ * Returns the sections that may start moving now. To keep batches few, it returns none while more than half of
+ * `movesInFlightMax` is in use.
+ */
+export function batchOf<Range extends SectionRange>(
+  ranges: readonly Range[],
+  { view: { policy } }: PlannerInput,
+  { movingCount }: PlacementIndex,
+): { readonly batch: readonly Range[]; readonly hasMore: boolean } {
+  const room = policy.movesInFlightMax - movingCount;
+  const hasRoom = room * 2 >= policy.movesInFlightMax;
+  return { batch: hasRoom ? limitSections(ranges, room) : [], hasMore: sectionsIn(ranges) > (hasRoom ? room : 0) };
+}
+
+function rebalanceMoves(input: PlannerInput, index: PlacementIndex, isForced: boolean): readonly Move[] {
+  const { view, live } = input;
+  // There is no automatic failback from a standby, which would be a second switch (article, "Disaster 1.0").
+  if (view.policy.placement === 'primary-standby' && !isForced) return [];
+  const isServed = view.ownedRanges.every(({ ownerIncarnation }) => ownerIncarnation !== undefined && live.has(ownerIncarnation));
+  const targets = preferredTargets(input);
+  if (targets.length === 0 || (!isForced && !isServed)) return [];
+  const eligible = new Set(eligibleTargets(input).map(({ incarnation }) => incarnation));
+  const ranges = index.ranges.filter(
+    ({ owned }) => owned.ownerIncarnation !== undefined && eligible.has(owned.ownerIncarnation) && !index.isMoving(owned) && !owned.isPinned,
+  );
+  const fixed = new Map(index.targets(targets).map(({ to, weight }) => [to.incarnation, weight]));
+  for (const { owned, sectionCount, weight } of ranges) {
+    const all = owned.ownerIncarnation === undefined ? undefined : fixed.get(owned.ownerIncarnation);
+    if (owned.ownerIncarnation !== undefined && all !== undefined) fixed.set(owned.ownerIncarnation, all - sectionCount * weight);
+  }
+  return rebalance({ ranges, fixed, targets, isForced });
+}
+
+function orphansOf({ view, expired }: PlannerInput, { ranges }: PlacementIndex): readonly Orphan[] {
+  const newest = new Set([...view.allocs, ...view.draining].map(({ incarnation }) => incarnation));
+  return ranges.flatMap((range): readonly Orphan[] => {
+    const { ownerIncarnation } = range.owned;
+    if (ownerIncarnation === undefined) return [{ range, cause: 'noOwner' }];
+    if (!expired.has(ownerIncarnation)) return [];
+    if (view.dead.has(ownerIncarnation)) return [{ range, cause: 'reportedDead' }];
+    return [{ range, cause: newest.has(ownerIncarnation) ? 'leaseOver' : 'formerRuns' }];
+  });
+}
+
+/**
+ * Whether an orphaned range must wait. A mass failure protects only silent owners, because they may return. Dead and
+ * superseded owners cannot.
+ */
+function isWithheld(
+  { view, live, isSettled, waitsForCounterHolder }: PlannerInput,
+  massFailure: MassFailure | undefined,
+  { range: { owned }, cause }: Orphan,
+): boolean {
+  if (cause !== 'noOwner') return cause === 'leaseOver' && massFailure !== undefined;
+  const { counterHolder } = owned;
+  if (counterHolder === undefined) return !isSettled;
+  if (!waitsForCounterHolder || view.allocs.some(({ id, incarnation }) => id === counterHolder && live.has(incarnation))) return false;
+  // A counter holder that is still draining other sections can hand off these counters too.
+  const leaving = view.draining.find(({ id, incarnation }) => id === counterHolder && live.has(incarnation));
+  return leaving === undefined || !view.ownedRanges.some(({ ownerIncarnation }) => ownerIncarnation === leaving.incarnation);
+}
+
+function assignToCounterHolders(
+  orphans: readonly Orphan[],
+  targets: readonly Target[],
+): { readonly returned: readonly Assignment[]; readonly others: readonly WeightedRange[] } {
+  const targetOf = new Map(targets.map((target) => [target.to.id, target]));
+  const returned: Assignment[] = [];
+  const others: WeightedRange[] = [];
+  for (const { range } of orphans) {
+    const target = range.owned.counterHolder === undefined ? undefined : targetOf.get(range.owned.counterHolder);
+    if (target === undefined) {
+      others.push(range);
+      continue;
+    }
+    target.weight += weightOf([range]);
+    returned.push({ range, to: target.to });
+  }
+  return { returned, others };
+}
+
+/** Assigns each owner's ranges to its successors. Owners with the same successors are handled together. */
+function assignToSuccessors(input: PlannerInput, ranges: readonly WeightedRange[], targets: readonly Target[]): readonly Assignment[] {
+  const targetOf = new Map(targets.map((target) => [target.to.id, target]));
+  const groups = new Map<string, { readonly targets: readonly Target[]; readonly ranges: WeightedRange[] }>();
+  const groupOf = (owner: AllocId | undefined): { readonly ranges: WeightedRange[] } => {
+    const successors = successorsOf(input, owner);
+    const key = successors.map(({ id }) => id).join();
+    const group = groups.get(key) ?? { targets: successors.flatMap(({ id }) => targetOf.get(id) ?? []), ranges: [] };
+    groups.set(key, group);
+    return group;
+  };
+  const byOwner = new Map<AllocId | undefined, { readonly ranges: WeightedRange[] }>();
+  for (const range of ranges) {
+    const { ownerId: owner } = range.owned;
+    const group = byOwner.get(owner) ?? groupOf(owner);
+    byOwner.set(owner, group);
+    group.ranges.push(range);
+  }
+  return [...groups.values()].flatMap((group) => (group.targets.length === 0 ? [] : assign(group.ranges, group.targets)));
+}
+
+/** The reason lists every cause that applies. The first of them is the cause of the decision. */
+function assignmentReason(
+  { view }: PlannerInput,
+  orphans: readonly Orphan[],
+  assigned: readonly Assignment[],
+): { readonly cause: Cause; readonly reason: string } {
+  const given = new Set(assigned.map(({ range }) => range.owned));
+  const ownersFor = (wanted: OrphanCause): AllocId[] =>
+    orphans.flatMap(({ range: { owned }, cause }) => (cause === wanted && given.has(owned) ? (owned.ownerId ?? []) : []));
+  const hasCause = (wanted: OrphanCause): boolean => orphans.some(({ range, cause }) => cause === wanted && given.has(range.owned));
+  const causes = (['reportedDead', 'leaseOver', 'formerRuns', 'noOwner'] as const).filter(hasCause);
+  const { standbys } = view.policy;
+  // A standby that gets its own sections back is not taking over.
+  const takingOver = assigned.filter(
+    ({ range: { owned }, to }) => standbys.includes(to.id) && owned.ownerId !== undefined && owned.ownerId !== to.id,
+  );
+  const named = causes.map((cause) => (cause === 'formerRuns' ? REASONS[cause] : withNames(REASONS[cause], ownersFor(cause))));
+  const standby = takingOver.length === 0 ? [] : [withNames(REASONS.standbyTakesOver, idsOf(takingOver))];
+  const mainCause = takingOver.length > 0 ? 'standbyTakesOver' : causes[0];
+  assert(mainCause !== undefined, 'every assigned range has a cause');
+  return { cause: mainCause, reason: [...standby, ...named].join('; ') };
+}
+
+function planOf(assigned: readonly Assignment[], reason: string): Plan {
+  if (assigned.length === 0) return NO_PLAN;
+  const moves = [...assigned].sort((one, other) => bySection(one.range, other.range));
+  return { moves: mergeAdjacent(moves.map(({ range: { firstSection, sectionCount }, to }) => ({ firstSection, sectionCount, to }))), reason };
+}
+
+function ownersOf(assigned: readonly Assignment[]): readonly AllocId[] {
+  return assigned.flatMap(({ range }) => range.owned.ownerId ?? []);
+}
+
+function idsOf(assigned: readonly Assignment[]): readonly AllocId[] {
+  return assigned.map(({ to }) => to.id);
+}
+
+/**
+ * Returns the AllocSvrs that may take over from `owner`, which is `undefined` for unassigned sections.
  *
- * `balanced` (article, "Disaster 2.0"): everybody. `primary-standby` ("Disaster 1.0"): the article has one primary and one
- * cold standby, and one of the two has everything. With several of them each primary has one standby, which takes ALL
- * that a lost primary had; the other primaries get nothing more to do, for each is sized for its own. Only when no standby
- * lives they share it. Whatever else there is to give goes to the primaries as long as one lives.
+ * With `balanced` (article, "Disaster 2.0") every eligible target may. For `primary-standby` ("Disaster 1.0") the
+ * article has one primary and one cold standby. With several, one standby takes ALL sections of a lost primary, because
+ * the other primaries are sized for their own load. They share the sections only if no standby is live. All other
+ * sections go to the primaries while one is live.
  */
-export function successorsOf(situation: Situation, owner: AllocId | undefined): readonly Candidate[] {
-  const { policy } = situation.view;
-  if (policy.placement === 'balanced') return takersIn(situation);
-  const living = takersIn(situation);
+function successorsOf(input: PlannerInput, owner: AllocId | undefined): readonly Candidate[] {
+  const { policy } = input.view;
+  if (policy.placement === 'balanced') return eligibleTargets(input);
+  const live = eligibleTargets(input);
   const isStandby = (id: AllocId): boolean => policy.standbys.includes(id);
-  if (owner === undefined || isStandby(owner)) return idleOnesLast(situation);
-  // It came back before anybody took over.
-  const itself = living.filter(({ id }) => id === owner);
+  if (owner === undefined || isStandby(owner)) return preferredTargets(input);
+  // The primary returned before a standby took over.
+  const itself = live.filter(({ id }) => id === owner);
   if (itself.length > 0) return itself;
-  const standbys = living.filter(({ id }) => isStandby(id));
-  // By its place among the primaries: two that are lost together go to two standbys.
-  const standby = standbys[Math.max(0, primariesIn(situation.view).indexOf(owner)) % Math.max(1, standbys.length)];
-  return standby === undefined ? living : [standby];
+  const standbys = live.filter(({ id }) => isStandby(id));
+  // Choose by the primary's index, so that two primaries lost together go to different standbys.
+  const standby = standbys[Math.max(0, primariesIn(input.view).indexOf(owner)) % Math.max(1, standbys.length)];
+  return standby === undefined ? live : [standby];
 }
 
-/** For whatever is no takeover: under `primary-standby` standbys get nothing as long as a primary lives. */
-export function idleOnesLast(situation: Situation): readonly Candidate[] {
-  const { placement, standbys } = situation.view.policy;
-  const living = takersIn(situation);
-  if (placement === 'balanced') return living;
-  const primaries = living.filter(({ id }) => !standbys.includes(id));
-  // One switch and not several: one of them has everything.
-  return primaries.length > 0 ? primaries : living.slice(0, 1);
-}
-
-/**
- * What the reason of a decision begins with. The metrics count sections by these words (telemetry/store-metrics.ts), so there
- * are few, and names come after them.
- */
-export const REASONS = {
-  reportedDead: 'reported dead',
-  leaseOver: 'lease over',
-  standbyTakesOver: 'standby takes over',
-  formerRuns: 'former runs are over',
-  noOwner: 'sections without an owner',
-  draining: 'draining',
-  spread: 'spread evenly',
-  operator: 'operator',
-  calledOff: 'called off',
-} as const;
-
-/** Names in one reason; of the others it gives the number. */
-const NAMES_MAX = 10;
-
-/** `lease over: a1, a2`; names in order, each once. */
-export function withNames(reason: string, ids: Iterable<AllocId>): string {
-  const names = [...new Set(ids)].sort();
-  if (names.length === 0) return reason;
-  const more = names.length - NAMES_MAX;
-  return `${reason}: ${names.slice(0, NAMES_MAX).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+/** The targets for everything but a takeover. With `primary-standby`, standbys get nothing while a primary is live. */
+function preferredTargets(input: PlannerInput): readonly Candidate[] {
+  const { placement, standbys } = input.view.policy;
+  const live = eligibleTargets(input);
+  if (placement === 'balanced') return live;
+  const primaries = live.filter(({ id }) => !standbys.includes(id));
+  // Without a primary one standby takes everything, so there is only one switch.
+  return primaries.length > 0 ? primaries : live.slice(0, 1);
 }

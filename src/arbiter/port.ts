@@ -1,48 +1,51 @@
 import type { Clock } from '../base/clock.js';
 import type { Version } from '../model/version.js';
 import type { ClusterView, Move } from './cluster-view.js';
+import type { Cause } from './reasons.js';
 
-/** A decision of the arbiter; it counts only in this term and on this version. */
+/** A decision of the arbiter. It is valid only in this term and on this version (allocation rule 5). */
 export interface Decision {
   readonly arbiterTerm: number;
   readonly basedOn: Version;
   readonly moves: readonly Move[];
-  /** For people, in the audit trail. It begins with one of the words of reasons.ts. */
+  readonly cause: Cause;
+  /** A sentence for the audit trail (see reasons.ts). */
   readonly reason: string;
 }
 
-/** What the arbiter needs of the StoreSvr that it is a role of. */
+/** What the arbiter needs from the StoreSvr that hosts it. */
 export interface ArbiterPort {
-  /** The applied state; undefined while this node does not lead, or nothing is there to decide on. */
+  /** The applied state, or `undefined` if this node is not the leader or the cluster is not bootstrapped. */
   view(): ClusterView | undefined;
   /**
-   * Resolves when the entry was applied: with undefined, or with why it was refused. Rejects with a SeqError when it was not
-   * taken here or the term is over. Whatever it is, then its fate is known.
+   * Resolves once the entry is applied, with `undefined` or the reason for its refusal. Rejects with a SeqError if the
+   * proposal was not accepted or the term ended. In every case the decision is no longer pending.
    */
   assign(decision: Decision): Promise<string | undefined>;
   planMove(decision: Decision): Promise<string | undefined>;
-  /** The wait may follow the lease, which was lowered: this leader has waited the former one out. Fates as above. */
+  /** Shortens the wait to match a lowered lease, after this leader has waited out the old one. Settles like `assign`. */
   settleWait(settled: { readonly arbiterTerm: number; readonly leaseNumber: number }): Promise<string | undefined>;
 }
 
+/** A completed takeover, for the metrics. */
 export interface Takeover {
-  /** As the decision has it. */
+  readonly cause: Cause;
   readonly reason: string;
-  /** Since the last of these runs was heard, in ms. */
+  /** Time from the last renewal of the longest-silent old owner until the decision was applied. */
   readonly tookMs: number;
-  /** Numbers that they had not handed out, as far as they said: they are skipped. */
+  /** The numbers that the old owners last reported as unused. They are skipped. */
   readonly skippedCount: bigint;
 }
 
 export interface ArbiterOptions {
   readonly port: ArbiterPort;
   readonly clock: Clock;
-  /** A fresh set is dealt out once so many AllocSvrs are there, or after a while without them. Default 0: nobody knows how many come. */
+  /** A new set is assigned once this many AllocSvrs are live, or after a timeout. The default, 0, means unknown. */
   readonly allocsAwaited?: number;
-  /** Hears what a decision failed with that is no SeqError: a bug, and the process must end. */
+  /** Called if a decision fails with anything but a SeqError. That is a bug, and the process must exit. */
   readonly onFatal: (error: unknown) => void;
-  /** Sections of runs that are over have owners again. */
+  /** Called when sections of expired incarnations have new owners. */
   readonly onTakenOver?: (takeover: Takeover) => void;
-  /** Hears each time that something holds decisions back, again every minute of it, and when nothing does any more. */
-  readonly onHeld?: (why: string | undefined) => void;
+  /** Called when decisions become blocked, every minute while they are, and with `undefined` when the block ends. */
+  readonly onBlocked?: (why: string | undefined) => void;
 }

@@ -1,17 +1,17 @@
-/** The part of an AbortSignal that our own waits use. Every AbortSignal is one, and so is a Stopper. */
-export interface StopSignal {
+/** The subset of AbortSignal that this program uses. Both AbortSignal and Canceller implement it. */
+export interface CancelSignal {
   readonly aborted: boolean;
   readonly reason: unknown;
-  addEventListener(type: 'abort', handle: () => void, options?: { readonly once: boolean }): void;
-  removeEventListener(type: 'abort', handle: () => void): void;
+  addEventListener(type: 'abort', listener: () => void, options?: { readonly once: boolean }): void;
+  removeEventListener(type: 'abort', listener: () => void): void;
 }
 
 /**
- * An AbortController and its signal in one, for paths where that costs too much: an EventTarget with one listener
- * takes about 7 us, this one 0.1 us. Each handler runs once, in the order they came; one that throws stops the rest.
+ * A lightweight AbortController and signal in one, for hot paths. It costs about 0.1 us, against 7 us for an
+ * EventTarget with one listener. Listeners run once, in registration order. If one throws, the rest are skipped.
  */
-export class Stopper implements StopSignal {
-  #handles: Set<() => void> | undefined;
+export class Canceller implements CancelSignal {
+  #listeners: Set<() => void> | undefined;
   #aborted = false;
   #reason: unknown;
 
@@ -23,29 +23,29 @@ export class Stopper implements StopSignal {
     return this.#reason;
   }
 
-  /** How many wait for the stop: 0 shows that a finished call left none behind. */
+  /** Lets tests check that a finished call leaked no listener. */
   get listenerCount(): number {
-    return this.#handles?.size ?? 0;
+    return this.#listeners?.size ?? 0;
   }
 
-  /** The first reason counts. */
+  /** Only the first call has an effect. */
   abort(reason: unknown): void {
     if (this.#aborted) return;
     this.#aborted = true;
     this.#reason = reason;
-    // A handler that an earlier one took away is not called: a Set skips what was deleted.
-    for (const handle of this.#handles ?? []) handle();
-    this.#handles = undefined;
+    // Set iteration skips deleted entries, so a listener that an earlier listener removed is not called.
+    for (const listener of this.#listeners ?? []) listener();
+    this.#listeners = undefined;
   }
 
-  /** As with an AbortSignal, nobody is called who comes after the stop. */
-  addEventListener(_type: 'abort', handle: () => void): void {
+  /** A listener added after the abort is never called, as with AbortSignal. */
+  addEventListener(_type: 'abort', listener: () => void): void {
     if (this.#aborted) return;
-    this.#handles ??= new Set();
-    this.#handles.add(handle);
+    this.#listeners ??= new Set();
+    this.#listeners.add(listener);
   }
 
-  removeEventListener(_type: 'abort', handle: () => void): void {
-    this.#handles?.delete(handle);
+  removeEventListener(_type: 'abort', listener: () => void): void {
+    this.#listeners?.delete(listener);
   }
 }

@@ -1,35 +1,35 @@
-/** One letter too many, too few, wrong or swapped with its neighbour, for each so many letters of the word that was meant. */
-const LETTERS_PER_SLIP = 3;
-/** A beginning this long, in letters, stands for the word. */
-const BEGINNING_MIN = 2;
+/** One typo (insertion, deletion, substitution or transposition) is tolerated per this many letters. */
+const LETTERS_PER_TYPO = 3;
+/** A prefix of at least this many letters also matches a word. */
+const PREFIX_LENGTH_MIN = 2;
 
-/** "unknown command 'sqe'; did you mean seq?", or the commands there are when none is close. */
+/** Returns "unknown command 'sqe'; did you mean seq?", or lists all commands if none is close. */
 export function unknownCommand(word: string, commands: readonly string[]): string {
-  const meant = closest(word, commands);
-  return `unknown command '${word}'; ${meant === undefined ? `there are ${commands.join(', ')}` : `did you mean ${meant}?`}`;
+  const suggestion = closest(word, commands);
+  return `unknown command '${word}'; ${suggestion === undefined ? `there are ${commands.join(', ')}` : `did you mean ${suggestion}?`}`;
 }
 
-/** "unknown flag --rat; did you mean --rate?", or the flags there are. */
+/** Returns "unknown flag --rat; did you mean --rate?", or lists all flags if none is close. */
 export function unknownFlag(word: string, flags: readonly string[]): string {
-  const meant = closest(word, flags);
+  const suggestion = closest(word, flags);
   const dashed = flags.map((flag) => `--${flag}`).join(', ');
-  return `unknown flag --${word}; ${meant === undefined ? `there are ${dashed}` : `did you mean --${meant}?`}`;
+  return `unknown flag --${word}; ${suggestion === undefined ? `there are ${dashed}` : `did you mean --${suggestion}?`}`;
 }
 
-/** The one of `commands` that `word` is most likely a slip of; undefined when none is close. */
+/** Returns the command that `word` is most likely a typo of, or `undefined` if none is close. */
 export function closest(word: string, commands: readonly string[]): string | undefined {
   const close = commands
-    .map((command) => ({ command, slips: slipsBetween(word, command) }))
-    .filter(({ command, slips }) => slips <= Math.max(1, Math.floor(command.length / LETTERS_PER_SLIP)) || isBeginning(word, command));
-  return close.sort((one, other) => one.slips - other.slips)[0]?.command;
+    .map((command) => ({ command, distance: editDistance(word, command) }))
+    .filter(({ command, distance }) => distance <= Math.max(1, Math.floor(command.length / LETTERS_PER_TYPO)) || isPrefix(word, command));
+  return close.sort((one, other) => one.distance - other.distance)[0]?.command;
 }
 
-function isBeginning(word: string, command: string): boolean {
-  return word.length >= BEGINNING_MIN && command.startsWith(word);
+function isPrefix(word: string, command: string): boolean {
+  return word.length >= PREFIX_LENGTH_MIN && command.startsWith(word);
 }
 
-/** Edit distance with swaps of neighbours (optimal string alignment). */
-function slipsBetween(one: string, other: string): number {
+/** Edit distance with transpositions of adjacent letters (optimal string alignment). */
+function editDistance(one: string, other: string): number {
   let beforeLast: number[] = [];
   let last = Array.from({ length: other.length + 1 }, (_, column) => column);
   for (let row = 1; row <= one.length; row += 1) {

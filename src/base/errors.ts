@@ -1,43 +1,47 @@
 /**
- * Every error a caller can meet: one stable set, the same in the client, on the wire and in the CLI.
- * `definite`: by itself the code says that the operation certainly did not happen. A single error can still be made
- * definite by its maker (the trailer of our own server says so), for only the maker knows.
- * `retryable`: the same call may succeed later or elsewhere.
+ * Every error code that a caller can receive. The set is stable, and shared by the client, the wire and the CLI.
+ * - `definite`: the code alone guarantees that the operation did not happen. An error with another code can still be
+ * marked definite where it is created; the server sends that mark in its trailer.
+ * - `retryable`: the same call may succeed later or on another node.
  */
 export const ERRORS = {
-  INVALID_ARGUMENT: { definite: true, retryable: false, doc: 'The request can never succeed as it is; the message has the value and the rule.' },
-  OUT_OF_RANGE: { definite: true, retryable: false, doc: 'The counter of this uid is at its end (2^63-1). It never wraps.' },
+  INVALID_ARGUMENT: {
+    definite: true,
+    retryable: false,
+    doc: 'The request is invalid and cannot succeed. The message states the value and the rule.',
+  },
+  OUT_OF_RANGE: { definite: true, retryable: false, doc: 'The counter of this uid has reached its maximum (2^63-1). It never wraps.' },
   NOT_OWNER: { definite: true, retryable: true, doc: 'Another AllocSvr serves this section. Internal: the client follows it and never shows it.' },
   NOT_LEADER: { definite: true, retryable: true, doc: 'This StoreSvr is not the Raft leader. Internal: StoreClient follows it and never shows it.' },
-  UNAVAILABLE: { definite: false, retryable: true, doc: 'Nobody could serve the call now: no owner, no lease, no leader, or no connection.' },
+  UNAVAILABLE: { definite: false, retryable: true, doc: 'No node could serve the call: no owner, no lease, no leader, or no connection.' },
   TIMEOUT: {
     definite: false,
     retryable: true,
-    doc: 'The whole-call budget ended first. A number may have been allocated and lost: a gap, never a repeat.',
+    doc: 'The deadline of the call expired. A number may have been allocated and lost, which leaves a gap but never a duplicate.',
   },
-  ABORTED: { definite: false, retryable: false, doc: 'The caller gave up through its AbortSignal; `cause` is the reason it gave.' },
+  ABORTED: { definite: false, retryable: false, doc: 'The caller cancelled through its AbortSignal; `cause` is the abort reason.' },
   RESOURCE_EXHAUSTED: { definite: true, retryable: true, doc: 'A queue is at its limit; try again after `retryAfterMs`.' },
-  UNAUTHENTICATED: { definite: true, retryable: false, doc: 'The server does not know who is calling.' },
-  PERMISSION_DENIED: { definite: true, retryable: false, doc: 'The server knows who is calling and refuses this call.' },
-  PROTOCOL: { definite: false, retryable: false, doc: 'The other side speaks another version, or broke a rule of this one.' },
+  UNAUTHENTICATED: { definite: true, retryable: false, doc: 'The server could not authenticate the caller.' },
+  PERMISSION_DENIED: { definite: true, retryable: false, doc: 'The caller is authenticated but is not allowed to make this call.' },
+  PROTOCOL: { definite: false, retryable: false, doc: 'The peer uses another protocol version, or violated the protocol.' },
   WOULD_LOSE_QUORUM: {
     definite: true,
     retryable: false,
-    doc: 'Refused for safety: of the StoreSvrs that would be left, too few are active to decide anything. The message counts them.',
+    doc: 'Refused for safety: too few of the remaining StoreSvrs are active to form a quorum. The message has the counts.',
   },
   CLOSED: { definite: true, retryable: false, doc: 'This client, server or node was closed.' },
 } as const satisfies Record<string, { definite: boolean; retryable: boolean; doc: string }>;
 
 export type ErrorCode = keyof typeof ERRORS;
 
-/** The AllocSvr that serves a section, told along with NOT_OWNER; for NOT_LEADER the leading StoreSvr. */
+/** The node to call instead: the section's owner for NOT_OWNER, or the Raft leader for NOT_LEADER. */
 export interface Redirect {
   readonly id: string;
   /** `host:port`, ready to dial. */
   readonly address: string;
 }
 
-/** A version of a routing table, as a server told it along with a refusal. */
+/** The routing table version that a server reported with an error. */
 export interface SeenVersion {
   readonly generation: number;
   readonly value: number;
@@ -45,51 +49,52 @@ export interface SeenVersion {
 
 export interface SeqErrorOptions {
   readonly cause?: unknown;
-  /** Overrides the table: the maker knows that nothing happened, or that it may have. */
+  /** Overrides the code's default when it is known whether the operation may have happened. */
   readonly definite?: boolean;
   readonly retryAfterMs?: number;
   readonly redirect?: Redirect;
-  /** Of the routing table that the answering node had. */
+  /** The version of the responding node's routing table. */
   readonly seenVersion?: SeenVersion;
   readonly endpoint?: string;
   readonly attempts?: number;
-  /** The call was meant for another cluster, or another node, than the one that answered. */
+  /** Set if the call reached a different cluster or node than intended. */
   readonly misdirected?: Misdirection;
   /** True with NOT_OWNER if the calling AllocSvr's incarnation is over, and not just its ownership of a section. Internal. */
   readonly superseded?: boolean;
 }
 
-/** How a call went astray: its address belongs to another cluster now, or to another node of this one. */
+/** Whether the dialled address now belongs to another cluster, or to another node of the same cluster. */
 export type Misdirection = 'cluster' | 'node';
 
 let hasStacks = true;
 
 /**
- * From here on no SeqError of this process has a stack: for a server, whose refusals go to strangers. They never see it, and it costs several times
- * what the rest of a refusal does. Bugs are other errors, and keep theirs.
+ * Stops capturing stack traces for SeqErrors in this process. Servers call it because remote callers never see the
+ * stack, and capturing it costs several times as much as the rest of a rejection. Bugs use other error classes and keep
+ * their stacks.
  */
-export function leaveOutStacks(isLeftOut = true): void {
-  hasStacks = !isLeftOut;
+export function omitStackTraces(isOmitted = true): void {
+  hasStacks = !isOmitted;
 }
 
 /** An outcome the caller is expected to handle. A bug throws InvariantError instead. */
 export class SeqError extends Error {
   override readonly name = 'SeqError';
   readonly code: ErrorCode;
-  /** True: the operation certainly did not happen. False: it may have, and a checker must allow both. */
+  /** True if the operation certainly did not happen. If false, it may or may not have happened. */
   readonly definite: boolean;
-  /** Present when the server named a time after which a retry makes sense, in milliseconds. */
+  /** How long to wait before retrying, in ms, if the server suggested a delay. */
   readonly retryAfterMs: number | undefined;
   readonly redirect: Redirect | undefined;
-  /** The call was meant for another cluster, or another node, than the one that answered. */
+  /** Set if the call reached a different cluster or node than intended. */
   readonly misdirected: Misdirection | undefined;
   /** True with NOT_OWNER if the calling AllocSvr's incarnation is over. Internal: a client never receives it. */
   declare readonly superseded?: true;
-  /** The routing table that the answering node had, when it said so. */
+  /** The version of the responding node's routing table, if the node reported it. */
   readonly seenVersion: SeenVersion | undefined;
-  /** The server that was asked last, when one was. */
+  /** The last server that was called, if any. */
   readonly endpoint: string | undefined;
-  /** How many attempts were made on the wire; 0 when none was. */
+  /** The number of attempts that were sent, which may be 0. */
   readonly attempts: number;
 
   constructor(code: ErrorCode, message: string, options: SeqErrorOptions = {}) {
@@ -108,22 +113,22 @@ export class SeqError extends Error {
     this.attempts = options.attempts ?? 0;
   }
 
-  /** The same call may succeed later or elsewhere. */
+  /** True if the same call may succeed later or on another node. */
   get retryable(): boolean {
     return ERRORS[this.code].retryable;
   }
 
-  /** A number may have been handed out and lost on the way: it shows as a gap and is never handed out again. */
+  /** True if a number may have been allocated and lost in transit. It leaves a gap and is never reused. */
   get maybeAllocated(): boolean {
     return !this.definite;
   }
 
-  /** `SeqError.is(e, 'TIMEOUT')`: is it ours, and of this code? Without a code: is it ours? */
+  /** Checks that `error` is a SeqError, and that it has `code` if one is given: `SeqError.is(e, 'TIMEOUT')`. */
   static is(error: unknown, code?: ErrorCode): error is SeqError {
     return error instanceof SeqError && (code === undefined || error.code === code);
   }
 
-  /** The same error with more context: what is given replaces what was there. */
+  /** Returns a copy of this error with the given fields replaced. */
   with(options: SeqErrorOptions & { readonly message?: string }): SeqError {
     const merged: SeqErrorOptions = {
       cause: options.cause ?? this.cause,
@@ -140,26 +145,26 @@ export class SeqError extends Error {
   }
 }
 
-/** `{ [key]: value }`, or nothing when value is undefined: for optional properties under exactOptionalPropertyTypes. */
+/** Returns `{ [key]: value }`, or `{}` if `value` is undefined, as exactOptionalPropertyTypes requires. */
 export function optional<Key extends string, Value>(key: Key, value: Value | undefined): { [K in Key]?: Value } {
   return value === undefined ? {} : ({ [key]: value } as { [K in Key]?: Value });
 }
 
-/** The text of anything that was thrown. */
+/** Returns the message of any thrown value. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Is it an error of the system, or of Node, with one of these codes ('ENOENT', 'EEXIST', ...)? */
+/** True for a system or Node error with one of these codes ('ENOENT', 'EEXIST', ...). */
 export function hasCode(error: unknown, ...codes: readonly string[]): boolean {
   return error instanceof Error && 'code' in error && codes.some((code) => code === error.code);
 }
 
-/** A value for an error message: short, never an exception of its own, and without a sign that a terminal would obey or nobody would see. */
+const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
+
+/** Formats a value for an error message: truncated, with control and invisible characters escaped. Never throws. */
 export function show(value: unknown): string {
   const text = typeof value === 'string' ? `'${value}'` : typeof value === 'object' && value !== null ? 'an object' : String(value);
-  const visible = text.slice(0, 81).replaceAll(/\p{C}/gu, (sign) => ESCAPES[sign] ?? `\\u{${sign.codePointAt(0)?.toString(16)}}`);
+  const visible = text.slice(0, 81).replaceAll(/\p{C}/gu, (char) => ESCAPES[char] ?? `\\u{${char.codePointAt(0)?.toString(16)}}`);
   return visible.length > 80 ? `${visible.slice(0, 77)}...` : visible;
 }
-
-const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };

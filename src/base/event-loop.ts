@@ -1,4 +1,4 @@
-/** Milliseconds that the event loop of this thread was busy since the process started: what it waited for input and timers is not in it. */
+/** How long this thread's event loop has been busy since startup, excluding waits for I/O and timers. */
 export function eventLoopActiveMs(): number {
   return performance.eventLoopUtilization().active;
 }

@@ -1,57 +1,58 @@
 import type { Clock } from './clock.js';
 
-/** Told of each event. Must not throw and must not wait: it is called from the middle of a step. */
+/** Receives events. It is called in the middle of a state change, so it must not throw or block. */
 export type Observer<Event> = (event: Event) => void;
 
-/** One observer that tells several, in this order. */
+/** Returns an observer that forwards each event to all `observers`, in order. */
 export function observeAll<Event>(...observers: readonly Observer<Event>[]): Observer<Event> {
   return (event) => {
     for (const observe of observers) observe(event);
   };
 }
 
-/** An observer made of one handler for each type of event that matters to it. */
+/** Returns an observer that dispatches on the event type and ignores types without a handler. */
 export function observeTypes<Event extends { readonly type: string }>(
   handlers: {
     readonly [Type in Event['type']]?: (event: Extract<Event, { readonly type: Type }>) => void;
   },
 ): Observer<Event> {
   const handlerOf: Readonly<Record<string, ((event: never) => void) | undefined>> = handlers;
-  // The handler under an event's own type takes that event.
+  // The cast is safe because the handler is looked up by the event's own type.
   return (event) => handlerOf[event.type]?.(event as never);
 }
 
-/** While a series lasts, one notice in this time, in ms: a store that is down must not fill the log. */
-export const NOTICE_EVERY_MS = 5_000;
+/** The minimum interval between repeated events, so that a store outage does not flood the log. */
+export const THROTTLE_INTERVAL_MS = 5_000;
 
 /**
- * Thins out one kind of event that can repeat several times a second: the first of a series is told at once, then at
- * most one in NOTICE_EVERY_MS. None is lost from the count: each notice says how many were left out before it.
+ * Throttles one kind of event that can repeat several times a second. The first event of a series is emitted
+ * immediately, then at most one per THROTTLE_INTERVAL_MS. Each emitted event reports how many were suppressed before
+ * it.
  */
-export class Notices {
+export class EventThrottle {
   readonly #clock: Clock;
-  #toldAtMs = Number.NEGATIVE_INFINITY;
+  #emittedAtMs = Number.NEGATIVE_INFINITY;
   #leftOutCount = 0;
 
   constructor(options: { readonly clock: Clock }) {
     this.#clock = options.clock;
   }
 
-  /** It happened: calls `notice` at once, with the count of what was left out since the last one, or leaves it out. */
-  tell(notice: (leftOutCount: number) => void): void {
+  /** Either suppresses the event, or calls `report` synchronously with the number suppressed since the last report. */
+  emit(report: (leftOutCount: number) => void): void {
     const nowMs = this.#clock.nowMs();
-    if (nowMs - this.#toldAtMs < NOTICE_EVERY_MS) {
+    if (nowMs - this.#emittedAtMs < THROTTLE_INTERVAL_MS) {
       this.#leftOutCount += 1;
       return;
     }
     const leftOutCount = this.#leftOutCount;
-    this.#toldAtMs = nowMs;
+    this.#emittedAtMs = nowMs;
     this.#leftOutCount = 0;
-    notice(leftOutCount);
+    report(leftOutCount);
   }
 
-  /** It went well: what happens next begins another series. */
-  seriesEnded(): void {
-    this.#toldAtMs = Number.NEGATIVE_INFINITY;
+  /** Ends the current series, so that the next event is emitted immediately. */
+  reset(): void {
+    this.#emittedAtMs = Number.NEGATIVE_INFINITY;
   }
 }

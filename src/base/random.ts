@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto';
 
-/** Chance, passed in, so that a seed can replay it. */
+/** The source of randomness. It is injected so that a test can be replayed from a seed. */
 export interface Random {
   /** A whole number in [0, below). `below` is at least 1. */
   below(below: number): number;
-  /** 128 random bits as 32 hex digits: an identity that nobody else will draw. */
+  /** 128 random bits as 32 hex digits, for use as a unique id. */
   id128(): string;
 }
 

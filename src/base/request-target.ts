@@ -1,15 +1,18 @@
 import type { IncomingMessage } from 'node:http';
 
-/** What an HTTP request asks for. */
+/** The parsed target of an HTTP request. */
 export interface RequestTarget {
-  /** The name, or address, that it was asked by, with its port where that was said. Undefined: HTTP/1.0 need not say. */
+  /** The host name or address, with the port if given. `undefined` if the client sent none, as HTTP/1.0 allows. */
   readonly host: string | undefined;
   readonly path: string;
-  /** Behind the question mark; '' without one. */
+  /** The text after the question mark, or '' if there is none. */
   readonly query: string;
 }
 
-/** Reads 'GET /livez' and what proxies send, 'GET http://host/livez', whose host counts before the header (RFC 9112, 3.2.2). */
+/**
+ * Parses both the origin form ('GET /livez') and the absolute form that proxies send ('GET http://host/livez'). The
+ * host of the absolute form overrides the Host header (RFC 9112, 3.2.2).
+ */
 export function targetOf({ url = '', headers }: Pick<IncomingMessage, 'url' | 'headers'>): RequestTarget {
   const [, host, rest] = /^https?:\/\/([^/?]*)(.*)$/is.exec(url) ?? [undefined, headers.host, url];
   const at = rest.indexOf('?');
@@ -17,12 +20,12 @@ export function targetOf({ url = '', headers }: Pick<IncomingMessage, 'url' | 'h
   return { host, path: path === '' ? '/' : path, query };
 }
 
-/** The method whose rules count: HEAD is answered as GET, without the body (RFC 9110, 9.3.2). */
+/** Returns the method to dispatch on. HEAD is handled as GET without the body (RFC 9110, 9.3.2). */
 export function methodOf({ method = 'GET' }: Pick<IncomingMessage, 'method'>): string {
   return method === 'HEAD' ? 'GET' : method;
 }
 
-/** Of a header `allow`: where something is read, it may be asked without its body, too. */
-export function allowed(methods: readonly string[]): string {
+/** Returns the value of the Allow header. GET implies HEAD. */
+export function allowHeader(methods: readonly string[]): string {
   return methods.flatMap((method) => (method === 'GET' ? ['GET', 'HEAD'] : [method])).join(', ');
 }

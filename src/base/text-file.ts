@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs';
 import { TextDecoder } from 'node:util';
 import { messageOf, SeqError } from './errors.js';
 
-/** Bytes that the encoding is told from. */
+/** How many leading bytes are buffered to detect the encoding. */
 const SNIFFED_BYTES = 4;
 
 /**
- * Reads a text file as people and their programs save it: UTF-8 or UTF-16 in either byte order, with a byte-order mark or without, and any line
- * ends. Throws INVALID_ARGUMENT, with the path, when it cannot be read. `what` says what the file is for: 'config file'.
+ * Reads a text file in UTF-8, UTF-16LE or UTF-16BE, with or without a byte-order mark, and with any line endings.
+ * Throws INVALID_ARGUMENT if the file cannot be read. `what` describes the file in that error, e.g. 'config file'.
  */
 export function readTextFile(path: string, what = 'file'): string {
   let bytes: Uint8Array;
@@ -19,13 +19,13 @@ export function readTextFile(path: string, what = 'file'): string {
   return decodeText(bytes);
 }
 
-/** The text in the bytes of a whole file: lines end with '\n' alone, and byte-order marks are gone. Bytes that are no text become U+FFFD. */
+/** Decodes a whole file. Line endings become '\n', byte-order marks are removed, and invalid bytes become U+FFFD. */
 export function decodeText(bytes: Uint8Array): string {
   const decoder = new TextFileDecoder();
   return decoder.write(bytes) + decoder.end();
 }
 
-/** The same for a file, or standard input, that comes in pieces: yields pieces of text that end anywhere. */
+/** Decodes a stream as decodeText() decodes a file. A yielded chunk may end in the middle of a line. */
 export async function* decodeChunks(chunks: AsyncIterable<Uint8Array | string>): AsyncGenerator<string> {
   const decoder = new TextFileDecoder();
   for await (const chunk of chunks) yield decoder.write(typeof chunk === 'string' ? Buffer.from(chunk) : chunk);
@@ -33,27 +33,27 @@ export async function* decodeChunks(chunks: AsyncIterable<Uint8Array | string>):
 }
 
 class TextFileDecoder {
-  /** Undefined: too few bytes came yet to tell the encoding. */
+  /** `undefined` until enough bytes have arrived to detect the encoding. */
   #decoder: TextDecoder | undefined;
   #first: Uint8Array = new Uint8Array();
-  /** The text so far ended with '\r': whether '\n' follows is not known yet. */
+  /** True if the previous chunk ended with '\r', which may be the first half of '\r\n'. */
   #endsWithReturn = false;
 
   write(chunk: Uint8Array): string {
-    if (this.#decoder !== undefined) return this.#tidy(this.#decoder.decode(chunk, { stream: true }));
+    if (this.#decoder !== undefined) return this.#normalize(this.#decoder.decode(chunk, { stream: true }));
     this.#first = this.#first.length === 0 ? chunk : Buffer.concat([this.#first, chunk]);
     if (this.#first.length < SNIFFED_BYTES) return '';
     this.#decoder = new TextDecoder(encodingOf(this.#first));
-    return this.#tidy(this.#decoder.decode(this.#first, { stream: true }));
+    return this.#normalize(this.#decoder.decode(this.#first, { stream: true }));
   }
 
   end(): string {
     const last = this.#decoder === undefined ? new TextDecoder(encodingOf(this.#first)).decode(this.#first) : this.#decoder.decode();
-    return this.#tidy(last) + (this.#endsWithReturn ? '\n' : '');
+    return this.#normalize(last) + (this.#endsWithReturn ? '\n' : '');
   }
 
-  /** Files that were joined have byte-order marks inside, too; the character has no other use that anybody would miss. */
-  #tidy(text: string): string {
+  /** Removes byte-order marks anywhere in the text, because concatenated files also have them in the middle. */
+  #normalize(text: string): string {
     if (text === '') return '';
     const whole = this.#endsWithReturn ? `\r${text}` : text;
     this.#endsWithReturn = whole.endsWith('\r');
@@ -61,7 +61,7 @@ class TextFileDecoder {
   }
 }
 
-/** Our files begin with an ASCII character: in UTF-16 a zero is beside it, also where the byte-order mark is missing. */
+/** Input files start with an ASCII character, so a zero byte reveals UTF-16 even without a byte-order mark. */
 function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16be' {
   if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return 'utf-16le';
   if ((first === 0xfe && second === 0xff) || (first === 0 && second !== 0 && second !== undefined)) return 'utf-16be';

@@ -14,24 +14,26 @@ import {
 } from '@opentelemetry/api';
 import { messageOf, SeqError } from './errors.js';
 
-/** Version, trace, span, flags (W3C Trace Context); later versions may say more behind them. */
+/** Version, trace id, span id and flags (W3C Trace Context). Later versions may append fields. */
 const TRACEPARENT = /^(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})(?:$|-)/;
 
-/** Somebody registered an SDK. */
+/** True once a registered SDK has been found. */
 let isTraced = false;
-/** Undefined: an SDK threw, and it was told. */
-let tellFailure: ((error: unknown) => void) | undefined = (error) =>
+/** `undefined` after the first SDK failure has been reported. */
+let failureListener: ((error: unknown) => void) | undefined = (error) =>
   process.emitWarning(`the OpenTelemetry SDK threw, so spans may be missing: ${messageOf(error)}`, 'SeqsvrTracing');
 
-export interface SpanAsk {
+export interface SpanOptions {
   readonly kind?: 'client' | 'server';
   readonly attributes?: Attributes;
 }
 
 /**
- * Spans for an application or an operator with an OpenTelemetry SDK; the only file that knows its API. Without an SDK there is no Tracing:
- * whoever could make spans asks find() when it is made, and never for a call. Only what belongs to a sampled trace gets spans.
- * The SDK is somebody else's code that runs in the midst of ours: whatever it throws costs a span, and never the work.
+ * Creates spans if the application or operator has registered an OpenTelemetry SDK. No other file uses that API.
+ *
+ * Without an SDK there is no Tracing instance. Components call find() once at construction, never per call. Only
+ * sampled traces get spans. The SDK is third-party code, so its exceptions are caught: they lose a span but never fail
+ * the traced work.
  */
 export class Tracing {
   readonly #tracer: Tracer;
@@ -40,56 +42,56 @@ export class Tracing {
     this.#tracer = tracer;
   }
 
-  /** Undefined: no SDK is registered now. */
+  /** Returns `undefined` if no SDK is registered. */
   static find(): Tracing | undefined {
-    const tracer = harmless(() => trace.getTracer('seqsvr'));
-    // The API's stand-in until somebody registers one.
+    const tracer = trySdk(() => trace.getTracer('seqsvr'));
+    // The API returns a ProxyTracer until an SDK is registered.
     if (tracer === undefined || tracer instanceof ProxyTracer) return undefined;
     isTraced = true;
     return new Tracing(tracer);
   }
 
-  /** The sampled span in whose name this runs; another object each time. */
+  /** Returns the active span if it is sampled. Each call creates a new wrapper. */
   active(): Span | undefined {
-    return harmless(() => {
+    return trySdk(() => {
       const span = trace.getSpan(context.active());
       return span !== undefined && isSampled(span.spanContext()) ? new Span(span) : undefined;
     });
   }
 
-  /** A span below the one in whose name this runs; undefined: there is none. */
-  child(name: string, ask: SpanAsk = {}): Span | undefined {
+  /** Starts a child of the active span. Returns `undefined` if no span is active. */
+  child(name: string, options: SpanOptions = {}): Span | undefined {
     const parent = this.active();
-    return parent === undefined ? undefined : this.start(name, parent, ask);
+    return parent === undefined ? undefined : this.start(name, parent, options);
   }
 
-  /** Without a parent the first span of a trace, if the SDK's sampler wants one. */
-  start(name: string, parent: Span | undefined, ask: SpanAsk = {}): Span | undefined {
-    return this.#start(name, parent === undefined ? ROOT_CONTEXT : parent.in(ROOT_CONTEXT), ask);
+  /** Starts a span. Without a parent it starts a new trace, subject to the SDK's sampler. */
+  start(name: string, parent: Span | undefined, options: SpanOptions = {}): Span | undefined {
+    return this.#start(name, parent === undefined ? ROOT_CONTEXT : parent.in(ROOT_CONTEXT), options);
   }
 
-  /** The span of a server for a call that came with this `traceparent`; undefined: that is none, or not sampled. */
-  served(name: string, traceparent: string, attributes: Attributes = {}): Span | undefined {
+  /** Starts the server span of an incoming call. Returns `undefined` if `traceparent` is invalid or not sampled. */
+  startServerSpan(name: string, traceparent: string, attributes: Attributes = {}): Span | undefined {
     const [, traceId, spanId, flags] = TRACEPARENT.exec(traceparent) ?? [];
     if (traceId === undefined || spanId === undefined || flags === undefined) return undefined;
     const caller: SpanContext = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true };
     return isSampled(caller) ? this.#start(name, trace.setSpanContext(ROOT_CONTEXT, caller), { kind: 'server', attributes }) : undefined;
   }
 
-  #start(name: string, parent: Context, { kind, attributes = {} }: SpanAsk): Span | undefined {
-    const options = { kind: kind === undefined ? SpanKind.INTERNAL : SpanKind[kind === 'client' ? 'CLIENT' : 'SERVER'], attributes };
-    return harmless(() => {
-      const span = this.#tracer.startSpan(name, options, parent);
+  #start(name: string, parent: Context, { kind, attributes = {} }: SpanOptions): Span | undefined {
+    const sdkOptions = { kind: kind === undefined ? SpanKind.INTERNAL : SpanKind[kind === 'client' ? 'CLIENT' : 'SERVER'], attributes };
+    return trySdk(() => {
+      const span = this.#tracer.startSpan(name, sdkOptions, parent);
       return span.isRecording() ? new Span(span) : undefined;
     });
   }
 
-  /** Runs `work`, and what it waits for, in the name of the span; undefined: in nobody's. */
+  /** Runs `work` and its asynchronous continuations with `span` active, or with no active span if it is undefined. */
   within<Value>(span: Span | undefined, work: () => Value): Value {
     return inContext(() => (span === undefined ? ROOT_CONTEXT : span.in(context.active())), work);
   }
 
-  /** As within(), and ends the span with what comes of it. */
+  /** Runs `work` with `span` active, then ends the span with the outcome. */
   async during<Value>(span: Span | undefined, work: () => Promise<Value>): Promise<Value> {
     try {
       const value = await this.within(span, work);
@@ -102,81 +104,81 @@ export class Tracing {
   }
 }
 
-/** A span of the SDK. None of its methods throws. */
+/** Wraps an SDK span. Its methods never throw. */
 export class Span {
   readonly #span: SdkSpan;
   readonly #context: SpanContext;
 
-  /** Throws what the SDK throws. */
+  /** Propagates exceptions from the SDK. */
   constructor(span: SdkSpan) {
     this.#span = span;
     this.#context = span.spanContext();
   }
 
-  /** What goes to another process, so that its spans belong to the same trace. */
+  /** The header value that propagates this trace to another process. */
   get traceparent(): string {
     const { traceId, spanId, traceFlags } = this.#context;
     return `00-${traceId}-${spanId}-${(traceFlags & 0xff).toString(16).padStart(2, '0')}`;
   }
 
-  /** That context, with this as the span in whose name things run. */
+  /** Returns `outer` with this span as the active span. */
   in(outer: Context): Context {
     return trace.setSpan(outer, this.#span);
   }
 
   set(attributes: Attributes): void {
-    harmless(() => this.#span.setAttributes(attributes));
+    trySdk(() => this.#span.setAttributes(attributes));
   }
 
-  /** Who looks at this one is to find the other. */
+  /** Adds a span link from this span to `other`. */
   link(other: Span): void {
-    harmless(() => this.#span.addLink({ context: other.#context }));
+    trySdk(() => this.#span.addLink({ context: other.#context }));
   }
 
   end(): void {
-    harmless(() => this.#span.end());
+    trySdk(() => this.#span.end());
   }
 
-  /** Ends it with the code alone: a message may name a uid. */
+  /** Ends the span as failed. Only the code is recorded, because an error message may contain a uid. */
   fail(code: string): void {
-    harmless(() => this.#span.setAttribute('error.type', code).setStatus({ code: SpanStatusCode.ERROR, message: code }));
+    trySdk(() => this.#span.setAttribute('error.type', code).setStatus({ code: SpanStatusCode.ERROR, message: code }));
     this.end();
   }
 }
 
 /**
- * For what comes in a later turn: it is done in nobody's name. A loop whose timer was set anew while a traced call ran would belong to
- * that call for ever.
+ * Wraps a deferred callback so that it runs with no active span. Otherwise a periodic timer that is re-armed during a
+ * traced call would stay in that call's trace forever.
  */
-export function apart(fire: () => void): () => void {
+export function withoutContext(fire: () => void): () => void {
   return isTraced ? () => inContext(() => ROOT_CONTEXT, fire) : fire;
 }
 
-/** Hears the first thing that an SDK throws from now on, and no other. Without a listener it is a warning of the process. */
-export function onTracingFailure(tell: (error: unknown) => void): void {
-  tellFailure = tell;
+/** Sets the listener for the next SDK exception; later ones are ignored. The default emits a process warning. */
+export function onTracingFailure(listener: (error: unknown) => void): void {
+  failureListener = listener;
 }
 
-/** Undefined when the SDK throws. */
-function harmless<Value>(ask: () => Value): Value | undefined {
+/** Returns `undefined` if the SDK throws. */
+function trySdk<Value>(call: () => Value): Value | undefined {
   try {
-    return ask();
+    return call();
   } catch (error) {
-    const tell = tellFailure;
-    tellFailure = undefined;
-    tell?.(error);
+    const listener = failureListener;
+    failureListener = undefined;
+    listener?.(error);
     return undefined;
   }
 }
 
-/** Runs `work` exactly once, in that context if the SDK can do it. Throws what `work` throws. */
+/** Runs `work` exactly once, in the given context unless the SDK fails. Propagates exceptions from `work`. */
 function inContext<Value>(contextOf: () => Context, work: () => Value): Value {
-  const run: { outcome?: () => Value } = {};
-  harmless(() => context.with(contextOf(), () => void (run.outcome = outcomeOf(work))));
-  return (run.outcome ?? outcomeOf(work))();
+  const captured: { outcome?: () => Value } = {};
+  trySdk(() => context.with(contextOf(), () => void (captured.outcome = outcomeOf(work))));
+  return (captured.outcome ?? outcomeOf(work))();
 }
 
-/** What the work returned or threw, to be had again outside of the SDK's own code. */
+/** Captures the result or exception of `work`, so that it can be returned or rethrown outside the SDK. */
 function outcomeOf<Value>(work: () => Value): () => Value {
   try {
     const value = work();

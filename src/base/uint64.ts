@@ -1,21 +1,21 @@
-/** 64-bit numbers as halves of 32 bits, and back. */
+/** An unsigned 64-bit integer as two 32-bit parts. */
 
-export interface Halves {
+export interface Uint64Parts {
   readonly low: number;
   readonly high: number;
 }
 
 const TWO_32 = 2 ** 32;
-/** A number is exact below 2^53. */
+/** With a high part below this, the value is below 2^53 and so exact as a number. */
 const EXACT_HIGH_MAX = 2 ** 21;
 
-/** A bigint for each of them costs; this is the cheapest way to one. */
-export function bigOf(low: number, high: number): bigint {
+/** Joins the parts. Creating a bigint is expensive, so this creates as few as possible. */
+export function toBigInt(low: number, high: number): bigint {
   if (high === 0) return BigInt(low);
   return high < EXACT_HIGH_MAX ? BigInt(high * TWO_32 + low) : (BigInt(high) << 32n) | BigInt(low);
 }
 
-/** Of unsigned halves: is the first value greater than the other? */
+/** True if the first unsigned 64-bit value is greater than the second. */
 export function isAbove(low: number, high: number, otherLow: number, otherHigh: number): boolean {
   return high > otherHigh || (high === otherHigh && low > otherLow);
 }

@@ -1,10 +1,10 @@
 /**
- * What a part of the program has under way, by kind: calls, waiters, timers, bytes that are held for somebody. All are 0 when it has nothing left to do;
- * one that stays is a count that was never given back. Worked out when it is asked for, so that counting costs the work itself nothing.
+ * A component's work in flight, by kind: calls, waiters, timers, buffered bytes. All counts are 0 when the component is
+ * idle, so a count that stays above 0 is a leak. The counts are computed on demand and cost nothing on the hot path.
  */
 export type UnderWay = Readonly<Record<string, number>>;
 
-/** All parts together. */
+/** Adds up the counts of several components, by kind. */
 export function sumUnderWay(parts: Iterable<UnderWay | undefined>): UnderWay {
   const sums: Record<string, number> = {};
   for (const part of parts) for (const [kind, count] of Object.entries(part ?? {})) sums[kind] = (sums[kind] ?? 0) + count;

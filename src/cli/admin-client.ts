@@ -6,23 +6,23 @@ import { splitAddress } from '../model/address.js';
 import type { DialFiles } from './connection.js';
 import { httpOptionsOf } from './dial.js';
 
-/** The longest a page may be, in bytes; what is longer is cut off. */
+/** Longer pages are truncated. */
 const PAGE_BYTES_MAX = 4 * 1_048_576;
 
 export interface AdminRequest {
   /** `host:port` of adminListen. */
   readonly admin: string;
   readonly method?: 'GET' | 'PUT' | 'POST';
-  /** With its query. */
+  /** Includes the query string. */
   readonly path: string;
-  /** Undefined: plain. */
+  /** `undefined` for plain HTTP. */
   readonly tls?: DialFiles | undefined;
-  /** Until the answer is there, its text included. */
+  /** Covers the whole response, including its body. */
   readonly timeoutMs: number;
   readonly clock: Clock;
 }
 
-/** The text of a page of an admin port, whatever its status, cut at PAGE_BYTES_MAX. Rejects with UNAVAILABLE or TIMEOUT. */
+/** Reads an admin page, whatever its HTTP status, up to PAGE_BYTES_MAX. Rejects with UNAVAILABLE or TIMEOUT. */
 export function readAdminPort(request: AdminRequest): Promise<string> {
   return openAdminPort(request, async (response) => {
     let text = '';
@@ -35,11 +35,11 @@ export function readAdminPort(request: AdminRequest): Promise<string> {
   });
 }
 
-/** What is below /debug: as `take` makes it of the answer. Rejects also with what the node refused it with. */
-export function askDebug<Result>(request: AdminRequest, take: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
+/** Requests a /debug page and passes the response to `take`. Rejects with the node's error unless the status is 200. */
+export function requestDebugPage<Result>(request: AdminRequest, take: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
   return openAdminPort(request, async (response) => {
     if (response.statusCode === 200) return take(response);
-    throw refusalOf(await textOf(response), request);
+    throw errorOf(await textOf(response), request);
   });
 }
 
@@ -49,16 +49,16 @@ export async function textOf(response: IncomingMessage): Promise<string> {
   return Buffer.concat(chunks).toString('utf8');
 }
 
-async function openAdminPort<Result>(asked: AdminRequest, take: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
-  const { admin, method = 'GET', path, timeoutMs, clock } = asked;
+async function openAdminPort<Result>(request: AdminRequest, take: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
+  const { admin, method = 'GET', path, timeoutMs, clock } = request;
   const { host, port } = splitAddress(admin);
   const abort = new AbortController();
-  // Whoever only looks leaves nothing open.
+  // Only PUT changes the node, so only its outcome can be unknown.
   const definite = method !== 'PUT';
   const cancel = clock.after(timeoutMs, () => abort.abort());
   try {
     const options = { host: host.replace(/^\[(.*)\]$/, '$1'), port, path, method, agent: false, signal: abort.signal };
-    return await take(await responseTo(asked.tls, options));
+    return await take(await responseTo(request.tls, options));
   } catch (cause) {
     if (SeqError.is(cause)) throw cause;
     if (abort.signal.aborted) throw new SeqError('TIMEOUT', `${admin} did not answer ${path} within ${timeoutMs}ms`, { cause, definite });
@@ -76,16 +76,16 @@ function responseTo(tls: DialFiles | undefined, options: RequestOptions): Promis
   });
 }
 
-/** As the node put it; what speaks otherwise is no admin port of ours, or an older one. */
-function refusalOf(text: string, { admin, path }: AdminRequest): SeqError {
-  const said = parsed(text);
+/** Decodes the node's error response. Any other body comes from an older node or from a different server. */
+function errorOf(text: string, { admin, path }: AdminRequest): SeqError {
+  const body = tryParseJson(text);
   const options = { definite: true };
-  if (said?.code === 'NOT_FOUND') return new SeqError('INVALID_ARGUMENT', `${admin} has no page ${path}: ${String(said.message)}`, options);
-  const code = Object.keys(ERRORS).find((known): known is ErrorCode => known === said?.code);
-  return new SeqError(code ?? 'PROTOCOL', code === undefined ? `${admin} does not know ${path}` : `${admin}: ${String(said?.message)}`, options);
+  if (body?.code === 'NOT_FOUND') return new SeqError('INVALID_ARGUMENT', `${admin} has no page ${path}: ${String(body.message)}`, options);
+  const code = Object.keys(ERRORS).find((known): known is ErrorCode => known === body?.code);
+  return new SeqError(code ?? 'PROTOCOL', code === undefined ? `${admin} does not know ${path}` : `${admin}: ${String(body?.message)}`, options);
 }
 
-function parsed(text: string): { readonly code?: unknown; readonly message?: unknown } | undefined {
+function tryParseJson(text: string): { readonly code?: unknown; readonly message?: unknown } | undefined {
   try {
     return JSON.parse(text) as { readonly code?: unknown };
   } catch (error) {

@@ -1,135 +1,220 @@
-import type { Argv } from 'yargs';
+import type { Choose, Command } from './command.js';
+import type { Streams } from './terminal.js';
 
-/** Commands are only chosen while the line is parsed, and run after: so a usage error is never mistaken for a failure. */
-export type Choose = (run: () => Promise<number>) => void;
+/** Everything that the program knows about a top-level command without loading its module. */
+export interface Noun {
+  readonly summary: string;
+  readonly load: () => Promise<(streams: Streams, choose: Choose) => Command>;
+  readonly subcommands?: readonly string[];
+  /** The subcommands that support `-o id`. The others reject it before they do anything. */
+  readonly withIds?: readonly string[];
+  /** The command that shows whether a change took effect when its reply was lost. */
+  readonly lookAt?: string;
+  /** Related commands of other nouns, listed at the end of the help. */
+  readonly seeAlso: readonly string[];
+}
 
-/** Every command, with the commands below it. */
-export const COMMANDS: Readonly<Record<string, readonly string[]>> = {
-  dev: [],
-  start: [],
-  init: [],
-  seq: ['next', 'current', 'tail'],
-  cluster: ['status', 'info', 'version', 'level'],
-  endpoint: ['health', 'status', 'hash'],
-  route: ['show', 'history', 'diff', 'explain'],
-  member: ['list', 'add', 'promote', 'remove', 'replace', 'update'],
-  leader: ['show', 'transfer', 'step-down'],
-  section: ['list', 'show', 'move', 'rebalance', 'pin', 'unpin'],
-  alloc: ['list', 'drain', 'resume', 'remove'],
-  arbiter: ['status', 'history', 'pause', 'resume'],
-  policy: ['show', 'set'],
-  lease: ['show', 'set'],
-  set: ['list', 'add'],
-  snapshot: ['save', 'status', 'verify', 'restore', 'schedule', 'list'],
-  import: [],
-  store: ['check', 'recover'],
-  alarm: ['list', 'disarm'],
-  cert: ['create-ca', 'create-node', 'create-client', 'inspect'],
-  config: ['check', 'show', 'schema', 'get-contexts', 'use-context', 'set-context', 'delete-context', 'view'],
-  completion: ['bash', 'zsh'],
-  bench: [],
-  check: ['perf', 'tls', 'fsync', 'clock', 'network'],
-  doctor: [],
-  debug: ['loglevel', 'show', 'profile', 'heap', 'bundle'],
-  verify: [],
-  version: [],
+/** All top-level commands, in the order of the help. Modules load on demand, so `--help` does not wait for gRPC. */
+export const NOUNS: Readonly<Record<string, Noun>> = {
+  dev: {
+    summary: 'Start a local development cluster, one process per node',
+    load: async () => (await import('./commands/dev.js')).devCommand,
+    seeAlso: ['cluster status', 'seq next'],
+  },
+  start: {
+    summary: 'Run a StoreSvr or an AllocSvr',
+    load: async () => (await import('./commands/start.js')).startCommand,
+    seeAlso: ['dev', 'cluster status'],
+  },
+  init: {
+    summary: 'Generate the config files for a new cluster',
+    load: async () => (await import('./commands/init.js')).initCommand,
+    seeAlso: ['config check', 'start'],
+  },
+  seq: {
+    summary: 'Allocate and read sequence numbers',
+    load: async () => (await import('./commands/seq.js')).seqCommand,
+    subcommands: ['next', 'current', 'tail'],
+    seeAlso: ['route show', 'bench'],
+  },
+  cluster: {
+    summary: 'Show cluster status and manage the cluster level',
+    load: async () => (await import('./commands/cluster.js')).clusterCommand,
+    subcommands: ['status', 'info', 'version', 'level'],
+    withIds: ['status', 'version'],
+    seeAlso: ['endpoint status', 'member list', 'alloc list', 'arbiter status'],
+  },
+  endpoint: {
+    summary: 'Check individual nodes',
+    load: async () => (await import('./commands/endpoint.js')).endpointCommand,
+    subcommands: ['health', 'status', 'hash'],
+    withIds: ['health', 'status'],
+    seeAlso: ['cluster status', 'member list'],
+  },
+  route: {
+    summary: 'Inspect the routing table',
+    load: async () => (await import('./commands/route.js')).routeCommand,
+    subcommands: ['show', 'history', 'diff', 'explain'],
+    withIds: ['history'],
+    seeAlso: ['section list', 'set list'],
+  },
+  member: {
+    summary: 'Manage StoreSvr membership',
+    load: async () => (await import('./commands/member.js')).memberCommand,
+    subcommands: ['list', 'add', 'promote', 'remove', 'replace', 'update'],
+    withIds: ['list'],
+    lookAt: 'member list',
+    seeAlso: ['cluster status', 'leader show', 'store recover'],
+  },
+  leader: {
+    summary: 'Show or transfer StoreSvr leadership',
+    load: async () => (await import('./commands/leader.js')).leaderCommand,
+    subcommands: ['show', 'transfer', 'step-down'],
+    withIds: ['show'],
+    lookAt: 'member list',
+    seeAlso: ['member list'],
+  },
+  section: {
+    summary: 'Manage sections (ranges of uids served by one AllocSvr)',
+    load: async () => (await import('./commands/section.js')).sectionCommand,
+    subcommands: ['list', 'show', 'move', 'rebalance', 'pin', 'unpin'],
+    withIds: ['list'],
+    lookAt: 'section list',
+    seeAlso: ['alloc list', 'route show', 'arbiter history'],
+  },
+  alloc: {
+    summary: 'List, drain and remove AllocSvrs',
+    load: async () => (await import('./commands/alloc.js')).allocCommand,
+    subcommands: ['list', 'drain', 'resume', 'remove'],
+    withIds: ['list'],
+    lookAt: 'alloc list',
+    seeAlso: ['section list', 'arbiter status'],
+  },
+  arbiter: {
+    summary: 'Inspect or pause the arbiter, which assigns sections to AllocSvrs',
+    load: async () => (await import('./commands/arbiter.js')).arbiterCommand,
+    subcommands: ['status', 'history', 'pause', 'resume'],
+    lookAt: 'arbiter status',
+    seeAlso: ['policy show', 'lease show', 'section list'],
+  },
+  policy: {
+    summary: 'Show or change the section placement policy',
+    load: async () => (await import('./commands/policy.js')).policyCommand,
+    subcommands: ['show', 'set'],
+    lookAt: 'policy show',
+    seeAlso: ['arbiter status', 'section rebalance'],
+  },
+  lease: {
+    summary: 'Show or change the AllocSvr lease settings',
+    load: async () => (await import('./commands/policy.js')).leaseCommand,
+    subcommands: ['show', 'set'],
+    lookAt: 'lease show',
+    seeAlso: ['arbiter status', 'policy show'],
+  },
+  set: {
+    summary: 'Manage sets (clusters that each serve a range of uids)',
+    load: async () => (await import('./commands/set.js')).setCommand,
+    subcommands: ['list', 'add'],
+    withIds: ['list'],
+    lookAt: 'set list',
+    seeAlso: ['route show'],
+  },
+  snapshot: {
+    summary: 'Back up and restore a cluster',
+    load: async () => (await import('./commands/snapshot.js')).snapshotCommand,
+    subcommands: ['save', 'status', 'verify', 'restore', 'schedule', 'list'],
+    withIds: ['list'],
+    seeAlso: ['store recover', 'cluster status'],
+  },
+  import: {
+    summary: 'Advance counters past the numbers issued by another system, and verify the result',
+    load: async () => (await import('./commands/import.js')).importCommand,
+    lookAt: 'seq current',
+    seeAlso: ['seq current', 'section list'],
+  },
+  store: {
+    summary: 'Check or recover StoreSvr data',
+    load: async () => (await import('./commands/store.js')).storeCommand,
+    subcommands: ['check', 'recover'],
+    seeAlso: ['member replace', 'member list'],
+  },
+  alarm: {
+    summary: 'List and disarm alarms',
+    load: async () => (await import('./commands/alarm.js')).alarmCommand,
+    subcommands: ['list', 'disarm'],
+    seeAlso: ['cluster status', 'endpoint hash', 'doctor'],
+  },
+  cert: {
+    summary: 'Create and inspect TLS certificates',
+    load: async () => (await import('./commands/cert.js')).certCommand,
+    subcommands: ['create-ca', 'create-node', 'create-client', 'inspect'],
+    seeAlso: ['config check'],
+  },
+  config: {
+    summary: 'Validate node config files and manage contexts',
+    load: async () => (await import('./commands/config.js')).configCommand,
+    subcommands: ['check', 'show', 'schema', 'get-contexts', 'use-context', 'set-context', 'delete-context', 'view'],
+    withIds: ['get-contexts'],
+    seeAlso: ['cluster info', 'start'],
+  },
+  completion: {
+    summary: 'Print a shell completion script',
+    load: async () => (await import('./commands/completion.js')).completionCommand,
+    subcommands: ['bash', 'zsh'],
+    seeAlso: ['config get-contexts'],
+  },
+  bench: {
+    summary: 'Measure throughput and latency (timed from when each call was due)',
+    load: async () => (await import('./commands/bench.js')).benchCommand,
+    seeAlso: ['check perf', 'verify'],
+  },
+  check: {
+    summary: 'Check a running cluster or this machine',
+    load: async () => (await import('./commands/bench.js')).checkCommand,
+    subcommands: ['perf', 'tls', 'fsync', 'clock', 'network'],
+    seeAlso: ['bench', 'doctor'],
+  },
+  doctor: {
+    summary: 'Diagnose problems with this machine or a config file',
+    load: async () => (await import('./commands/doctor.js')).doctorCommand,
+    seeAlso: ['check fsync', 'config check', 'cluster status'],
+  },
+  debug: {
+    summary: 'Collect troubleshooting information from nodes',
+    load: async () => (await import('./commands/debug.js')).debugCommand,
+    subcommands: ['loglevel', 'show', 'profile', 'heap', 'bundle'],
+    lookAt: 'debug loglevel',
+    seeAlso: ['doctor', 'cluster status'],
+  },
+  verify: {
+    summary: 'Check a recorded history for duplicate or out-of-order numbers',
+    load: async () => (await import('./commands/verify.js')).verifyCommand,
+    seeAlso: ['bench'],
+  },
+  version: {
+    summary: 'Print the version of this program or of the cluster nodes',
+    load: async () => (await import('./commands/version.js')).versionCommand,
+    seeAlso: ['cluster version'],
+  },
 };
 
-/** What people look for who know other databases, and why it is not here. */
+/** The subcommands of each noun. */
+export const COMMANDS: Readonly<Record<string, readonly string[]>> = Object.fromEntries(
+  Object.entries(NOUNS).map(([name, { subcommands = [] }]) => [name, subcommands]),
+);
+
+/** Commands that users of other databases expect, with the reason why each does not exist. */
 export const NOT_HERE: Readonly<Record<string, string>> = {
-  'alloc lease': "'seqctl alloc list' has what is left of each lease, 'seqctl lease show' what all of them are",
-  'store compact': 'the log drops by itself what every member has, and the state does not grow with its use',
-  'store quota':
-    "the state has one size for ever; 'seqctl alarm list' says when a disk is nearly full, 'seqctl doctor --config FILE' how much room it has",
+  'alloc lease': "use 'seqctl alloc list' for the time left on each lease, or 'seqctl lease show' for the settings",
+  'section split': "the section size is fixed when the cluster is created; use 'seqctl section move' to spread the load",
+  'store compact': 'the log is compacted automatically, and the state does not grow with use',
+  'store quota': "the state has a fixed size; 'seqctl alarm list' reports nearly full disks, and 'seqctl doctor --config FILE' shows free space",
 };
 
-/** A command, from its group on: `['member', 'add']`. Empty: the program itself. */
-export type CommandPath = readonly string[];
+/** A noun and its subcommand, such as `['member', 'add']`. Empty for the program itself. */
+type CommandPath = readonly string[];
 
-/** Where to read on after the help of a group or of one of its commands, besides the others of that group. */
-const SEE_ALSO: Readonly<Record<string, readonly string[]>> = {
-  dev: ['cluster status', 'seq next'],
-  start: ['dev', 'cluster status'],
-  init: ['config check', 'start'],
-  seq: ['route show', 'bench'],
-  cluster: ['endpoint status', 'member list', 'alloc list', 'arbiter status'],
-  endpoint: ['cluster status', 'member list'],
-  route: ['section list', 'set list'],
-  member: ['cluster status', 'leader show', 'store recover'],
-  leader: ['member list'],
-  section: ['alloc list', 'route show', 'arbiter history'],
-  alloc: ['section list', 'arbiter status'],
-  arbiter: ['policy show', 'lease show', 'section list'],
-  policy: ['arbiter status', 'section rebalance'],
-  lease: ['arbiter status', 'policy show'],
-  set: ['route show'],
-  snapshot: ['store recover', 'cluster status'],
-  import: ['seq current', 'section list'],
-  store: ['member replace', 'member list'],
-  alarm: ['cluster status', 'endpoint hash', 'doctor'],
-  cert: ['config check'],
-  config: ['cluster info', 'start'],
-  completion: ['config get-contexts'],
-  bench: ['check perf', 'verify'],
-  check: ['bench', 'doctor'],
-  debug: ['doctor', 'cluster status'],
-  doctor: ['check fsync', 'config check', 'cluster status'],
-  verify: ['bench'],
-  version: ['cluster version'],
-};
-
-/** What a help page names at its end. Never empty, and never the page itself. */
-export function seeAlso([group, command]: CommandPath): string[] {
-  if (group === undefined) return ['dev --help', 'seq --help', 'cluster --help'];
-  const siblings = command === undefined ? [] : (COMMANDS[group] ?? []).filter((other) => other !== command).map((other) => `${group} ${other}`);
-  const further = [...siblings, ...(SEE_ALSO[group] ?? [])];
-  return further.length > 0 ? further : ['--help'];
-}
-
-/** A word too many for a command that has none below it is an argument, not a command. */
-export function asLeaf<Options>(command: Argv<Options>): Argv<Options> {
-  return command.strictCommands(false);
-}
-
-export function needOf(group: string): string {
-  return `${group} needs a command: ${(COMMANDS[group] ?? []).join(' or ')}`;
-}
-
-/** The longest line of a help page, in characters. */
-export const LINE_WIDTH_MAX = 120;
-
-/** From what a reader wants first to what is the same on every page. Titles that are not listed go where '' is. */
-const ORDER = ['Examples:', 'Commands:', 'Positionals:', 'Options:', '', 'Connection:', 'Output:', 'General:'];
-
-/** A help page of yargs with its parts in the order of ORDER, and where to read on at its end. Pure. */
-export function helpPage(text: string, { name, path }: { readonly name: string; readonly path: CommandPath }): string {
-  const parts = text.trimEnd().split('\n\n');
-  const isTitled = (part: string): boolean => /^[A-Z][A-Za-z ]*:\n/.test(part);
-  const first = parts.findIndex(isTitled);
-  const last = parts.findLastIndex(isTitled);
-  const titled = parts.slice(first, last + 1).sort((one, other) => rankOf(one) - rankOf(other));
-  const further = seeAlso(path).map((command) => `${name} ${command}`);
-  return `${[...parts.slice(0, first), ...titled, ...parts.slice(last + 1), wrapped('See also: ', further)].join('\n\n')}\n`;
-}
-
-/** A list after its title, in lines that are no longer than the rest of the page. */
-function wrapped(title: string, words: readonly string[]): string {
-  const lines = [title];
-  for (const [at, word] of words.entries()) {
-    const text = at === words.length - 1 ? word : `${word}, `;
-    const line = lines.at(-1) ?? '';
-    if (line.length + text.trimEnd().length <= LINE_WIDTH_MAX) lines[lines.length - 1] = line + text;
-    else lines.push(`${' '.repeat(title.length)}${text}`);
-  }
-  return lines.map((line) => line.trimEnd()).join('\n');
-}
-
-/** Every flag that a help page names, without its dashes. Pure. */
-export function flagsIn(help: string): string[] {
-  return [...help.matchAll(/^ +(?:-\w, )?--([a-z][\w-]*)/gm)].map(([, flag = '']) => flag);
-}
-
-/** Which command a line means, as far as it says so: the words before it may be flags and their values. */
+/** Finds the first noun and its subcommand in a command line, which may begin with flags. */
 export function pathOf(args: readonly string[]): CommandPath {
   const at = args.findIndex((arg) => Object.hasOwn(COMMANDS, arg));
   const group = args[at];
@@ -138,7 +223,14 @@ export function pathOf(args: readonly string[]): CommandPath {
   return command === undefined ? [group] : [group, command];
 }
 
-function rankOf(part: string): number {
-  const rank = ORDER.indexOf(part.slice(0, part.indexOf('\n')));
-  return rank === -1 ? ORDER.indexOf('') : rank;
+/** Whether the command supports `-o id`. */
+export function hasIds([group = '', command = '']: CommandPath): boolean {
+  return NOUNS[group]?.withIds?.includes(command) === true;
+}
+
+/** Lists the related commands for the end of a help page. */
+export function seeAlso([group, command]: CommandPath): string[] {
+  if (group === undefined) return ['dev --help', 'seq --help', 'cluster --help'];
+  const siblings = command === undefined ? [] : (COMMANDS[group] ?? []).filter((other) => other !== command).map((other) => `${group} ${other}`);
+  return [...siblings, ...(NOUNS[group]?.seeAlso ?? [])];
 }

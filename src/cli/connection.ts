@@ -6,28 +6,28 @@ import { splitAddress } from '../model/address.js';
 import { type Context, Settings, variableOf } from './contexts.js';
 import { type Format, FORMATS } from './output.js';
 
-/** What a command that talks to a cluster gets. */
+/** The resolved settings of a command that connects to a cluster. */
 export interface ConnectionArgs {
   readonly endpoints: readonly string[];
-  /** For the whole command, in ms. */
+  /** The timeout for the whole command. */
   readonly timeoutMs: number;
-  /** The user said how long to wait, by flag or variable. */
+  /** True if a flag, an environment variable or the context set the timeout. */
   readonly isTimeoutGiven: boolean;
   readonly output: Format;
-  /** Absent: plain. */
+  /** Absent if TLS is disabled. */
   readonly tls?: DialFiles;
   readonly calls?: CallLog;
 }
 
-/** What all calls of one command have in common. */
+/** Identifies and logs the calls of one command. */
 export interface CallLog {
-  /** Sent with each of them: the audit trail of a node has it, and so has an error. */
+  /** The request ID sent with every call. It appears in audit logs and error messages. */
   readonly request: string;
-  /** Hears of each one that is over. Undefined: nobody wants to know. */
-  readonly tell: ((line: string) => void) | undefined;
+  /** Logs each completed call. `undefined` without --verbose. */
+  readonly log: ((line: string) => void) | undefined;
 }
 
-/** Where the certificates of a command are. */
+/** The paths of a command's TLS credentials. */
 export interface DialFiles {
   readonly ca: string;
   readonly cert: string | undefined;
@@ -35,7 +35,7 @@ export interface DialFiles {
   readonly tokenFile: string | undefined;
 }
 
-/** The same as the command line has them. Undefined: no flag said so; then a variable, the context or the default does. */
+/** Unparsed connection flags. An absent flag falls back to the environment, the context, and then the default. */
 export interface ConnectionFlags {
   readonly endpoints?: string | undefined;
   readonly timeout?: string | undefined;
@@ -45,59 +45,62 @@ export interface ConnectionFlags {
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
   readonly 'token-file'?: string | undefined;
-  /** No flag: the program adds it to those of each command. */
+  /** Not a flag. program.ts adds it to the arguments of every command. */
   readonly calls?: CallLog | undefined;
 }
 
 export const TIMEOUT_DEFAULT = '5s';
 
-/** Where a dev cluster's front door listens, and where the tools look for a cluster, unless told otherwise. */
+/** The default port of the dev cluster's proxy and of --endpoints. */
 export const DEFAULT_PORT = 7070;
 
-/** What counts when nobody says otherwise. */
 export const CONNECTION_DEFAULTS = { endpoints: `127.0.0.1:${DEFAULT_PORT}`, timeout: TIMEOUT_DEFAULT, output: 'table' } as const;
 
 export const CONNECTION_OPTIONS = {
-  endpoints: setting('endpoints', `where to ask first: host:port, several with commas (default ${CONNECTION_DEFAULTS.endpoints})`, 'Connection:'),
-  timeout: setting('timeout', `for the whole command, such as 500ms, 2s or 5m (default ${TIMEOUT_DEFAULT}, less when nobody listens)`, 'Connection:'),
-  context: setting('context', 'take the rest from this context, as config get-contexts shows it', 'Connection:'),
-  ca: setting('ca', 'TLS: the roots to believe, PEM; empty: plain, whatever a context says', 'Connection:'),
-  cert: setting('cert', 'TLS: the own certificate, PEM; its URI says the role', 'Connection:'),
-  key: setting('key', "TLS: the certificate's private key, PEM", 'Connection:'),
-  'token-file': setting('token-file', 'TLS: a file with a token, in place of a certificate', 'Connection:'),
-  output: { ...setting('output', 'table, wide, json or yaml, and id for lists: names alone (default table)', 'Output:'), alias: 'o' },
+  endpoints: setting('endpoints', `Comma-separated host:port of nodes to contact first (default ${CONNECTION_DEFAULTS.endpoints})`, 'Connection:'),
+  timeout: setting(
+    'timeout',
+    `Timeout for the whole command, such as 500ms or 5m (default ${TIMEOUT_DEFAULT}, less if connections are refused)`,
+    'Connection:',
+  ),
+  context: setting('context', "Context to use (see 'config get-contexts')", 'Connection:'),
+  ca: setting('ca', 'CA certificate file (PEM); an empty value disables TLS', 'Connection:'),
+  cert: setting('cert', 'Client certificate file (PEM); its URI determines the role', 'Connection:'),
+  key: setting('key', 'Client private key file (PEM)', 'Connection:'),
+  'token-file': setting('token-file', 'Token file, used with TLS instead of a client certificate', 'Connection:'),
+  output: { ...setting('output', 'Output format: table (default), wide, json, yaml, or id (lists only)', 'Output:'), alias: 'o' },
 } as const satisfies Record<string, Options>;
 
-/** For the whole of a command that waits until its change is complete. */
+/** The default timeout of commands that wait for a change to complete. */
 export const WAIT_DEFAULT = '5m';
 
 export const WAITING_OPTIONS = {
   ...CONNECTION_OPTIONS,
   timeout: setting(
     'timeout',
-    `for the whole command (default ${TIMEOUT_DEFAULT}; ${WAIT_DEFAULT} for what waits until a change is complete)`,
+    `Timeout for the whole command (default ${TIMEOUT_DEFAULT}, or ${WAIT_DEFAULT} when waiting for a change to complete)`,
     'Connection:',
   ),
 } as const satisfies Record<string, Options>;
 
-/** For commands that run for as long as they are told to, or until all is done. */
-export const CALLING_OPTIONS = {
+/** Options for long-running commands, whose timeout applies to each call. */
+export const LONG_RUNNING_OPTIONS = {
   ...CONNECTION_OPTIONS,
-  timeout: setting('timeout', 'for each call: the command itself runs for as long as it has to do', 'Connection:'),
+  timeout: setting('timeout', 'Timeout for each call, not for the whole command', 'Connection:'),
 } as const satisfies Record<string, Options>;
 
-export const WAIT = { type: 'boolean', default: true, describe: 'wait until it is complete (--no-wait: only until it is begun)' } as const;
-export const YES = { type: 'boolean', default: false, describe: 'mean it: ask nothing' } as const;
-export const DRY_RUN = { type: 'boolean', default: false, describe: 'only show what it would be' } as const;
-export const REASON = { type: 'string', default: '', describe: 'why, for whoever reads arbiter history', requiresArg: true } as const;
+export const WAIT = { type: 'boolean', default: true, describe: 'Wait for the change to complete (--no-wait returns once it has started)' } as const;
+export const YES = { type: 'boolean', default: false, describe: 'Do not ask for confirmation' } as const;
+export const DRY_RUN = { type: 'boolean', default: false, describe: 'Show what would change without changing it' } as const;
+export const REASON = { type: 'string', default: '', describe: "Reason to record in 'arbiter history'", requiresArg: true } as const;
 
-/** `timeoutDefault`: for a command that waits for more than an answer. Throws INVALID_ARGUMENT with the value and the rule. */
+/** Resolves the connection settings from flags, environment and context. Throws INVALID_ARGUMENT. */
 export function parseConnection(flags: ConnectionFlags, timeoutDefault: string = TIMEOUT_DEFAULT): ConnectionArgs {
   const settings = new Settings(flags.context);
-  const said = settings.valueOf('endpoints', flags.endpoints).value ?? CONNECTION_DEFAULTS.endpoints;
-  const endpoints = said.split(',').map((endpoint) => endpoint.trim());
+  const text = settings.valueOf('endpoints', flags.endpoints).value ?? CONNECTION_DEFAULTS.endpoints;
+  const endpoints = text.split(',').map((endpoint) => endpoint.trim());
   if (endpoints.some((endpoint) => endpoint === '')) {
-    throw new SeqError('INVALID_ARGUMENT', `--endpoints is host:port, several with commas, got '${said}'`);
+    throw new SeqError('INVALID_ARGUMENT', `--endpoints must be a comma-separated list of host:port, got '${text}'`);
   }
   for (const endpoint of endpoints) {
     if (splitAddress(endpoint).port === 0) throw new SeqError('INVALID_ARGUMENT', `an endpoint needs a port in [1, 65535], got '${endpoint}'`);
@@ -115,7 +118,7 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
   };
 }
 
-/** Undefined: plain. */
+/** Returns `undefined` if TLS is disabled. */
 function tlsOf(settings: Settings, flags: ConnectionFlags): DialFiles | undefined {
   if (flags.ca === '') return undefined;
   return dialFilesOf({
@@ -126,14 +129,14 @@ function tlsOf(settings: Settings, flags: ConnectionFlags): DialFiles | undefine
   });
 }
 
-/** Undefined: plain. Throws INVALID_ARGUMENT for a certificate or token that would travel in the open. */
+/** Returns `undefined` if TLS is disabled. Throws INVALID_ARGUMENT for credentials without a CA. */
 export function dialFilesOf({ ca, cert, key, tokenFile }: Context): DialFiles | undefined {
   if (ca !== undefined) return { ca, cert, key, tokenFile };
   if (cert === undefined && key === undefined && tokenFile === undefined) return undefined;
-  throw new SeqError('INVALID_ARGUMENT', '--cert, --key and --token-file need --ca: whom to believe at the other end');
+  throw new SeqError('INVALID_ARGUMENT', '--cert, --key and --token-file need --ca to verify the server');
 }
 
-/** Throws INVALID_ARGUMENT with the value and the rule. */
+/** Resolves the output format. Throws INVALID_ARGUMENT. */
 export function parseFormat(flag: string | undefined, context?: string): Format {
   if (flag === 'id') return 'id';
   const output = new Settings(context).valueOf('output', flag).value ?? CONNECTION_DEFAULTS.output;
@@ -142,15 +145,18 @@ export function parseFormat(flag: string | undefined, context?: string): Format 
   return format;
 }
 
-/** Options of whole numbers come as text: yargs would make NaN of a slip, and the message could not show it. Throws INVALID_ARGUMENT. */
-export function parseWhole(flag: string, text: string): number {
+/**
+ * Parses an integer flag. Such flags are declared as strings because yargs would turn a typo into NaN, which the error
+ * message could not quote. Throws INVALID_ARGUMENT.
+ */
+export function parseInteger(flag: string, text: string): number {
   if (!/^-?\d{1,15}$/.test(text)) throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number, got ${show(text)}`);
   return Number(text);
 }
 
 /**
- * An option that SEQSVR_<NAME> sets when the flag is absent. Done by hand: yargs' own env() takes every SEQSVR_*
- * variable for an option, and strict() then refuses those of other commands.
+ * Makes SEQSVR_<NAME> the default of an option. yargs' env() is unsuitable because it treats every SEQSVR_* variable as
+ * an option, and strict() then rejects those of other commands.
  */
 export function fromEnv<Given extends Options & { readonly describe: string }>(name: string, options: Given): Given {
   const variable = variableOf(name);
@@ -160,12 +166,12 @@ export function fromEnv<Given extends Options & { readonly describe: string }>(n
   return { ...described, default: value };
 }
 
-/** An option whose value may come from a variable or a context as well: see Settings, which looks when a command runs. */
+/** Declares an option that Settings also resolves from the environment or the context when the command runs. */
 function setting(name: string, describe: string, group: string) {
   return { type: 'string', describe: `${describe} [env ${variableOf(name)}]`, group, requiresArg: true } as const;
 }
 
-/** What is left of the time of a command that is made of several questions, in ms; at least 1, for none may be without a deadline. */
+/** Returns a function that reports the remaining time in ms. It reports at least 1, so that every call has a deadline. */
 export function budgetOf(timeoutMs: number, clock: Clock): () => number {
   const endMs = clock.nowMs() + timeoutMs;
   return () => Math.max(1, endMs - clock.nowMs());

@@ -1,32 +1,32 @@
 import { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { parse, stringify } from 'yaml';
 import { hasCode, messageOf, SeqError, show } from '../base/errors.js';
 import { decodeText } from '../base/text-file.js';
 import { parseName } from '../model/ids.js';
+import { loadYaml } from './output.js';
 
-/** Options that a context can have a value for. */
+/** The options that a context can set. */
 export const CONTEXT_KEYS = ['endpoints', 'timeout', 'output', 'ca', 'cert', 'key', 'tokenFile'] as const;
 export type ContextKey = (typeof CONTEXT_KEYS)[number];
 
-/** A cluster that one works with: values of options, as they would stand on the command line. */
+/** The saved settings for one cluster, in command-line syntax. */
 export type Context = Readonly<Partial<Record<ContextKey, string | undefined>>>;
 
-/** What the file holds. */
-export interface Contexts {
-  /** The name of the one in use. Undefined: none. */
+/** The contents of the contexts file. */
+interface Contexts {
+  /** The name of the current context. `undefined` if none is selected. */
   readonly current: string | undefined;
   readonly contexts: Readonly<Record<string, Context>>;
 }
 
-/** A context is a few words; a file that is larger is another one. */
+/** Contexts are small, so a larger file must be something else. */
 const FILE_BYTES_MAX = 1_048_576;
 
-/** `$XDG_CONFIG_HOME/seqsvr/config.yaml`; '' for a user without a home, as the users of services and containers are. */
+/** Returns `$XDG_CONFIG_HOME/seqsvr/config.yaml`, or '' for a user without a home, such as a service account. */
 export function contextFile(environment: NodeJS.ProcessEnv = process.env): string {
   const given = environment['XDG_CONFIG_HOME'];
-  // The specification wants relative paths to be ignored.
+  // The XDG specification requires ignoring relative paths.
   const folder = given?.startsWith('/') === true ? given : homeConfig();
   return folder === undefined ? '' : join(folder, 'seqsvr', 'config.yaml');
 }
@@ -35,13 +35,13 @@ function homeConfig(): string | undefined {
   try {
     return join(homedir(), '.config');
   } catch (error) {
-    // HOME is not set, and the system knows no user of this id.
+    // HOME is unset and the user has no passwd entry.
     if (hasCode(error, 'ERR_SYSTEM_ERROR')) return undefined;
     throw error;
   }
 }
 
-/** A file that is not there holds none. Throws INVALID_ARGUMENT for one that cannot be read, or is not as it must be, with its path. */
+/** Returns no contexts if the file does not exist. Throws INVALID_ARGUMENT if it is unreadable or invalid. */
 export function readContexts(path: string): Contexts {
   const none: Contexts = { current: undefined, contexts: {} };
   if (path === '') return none;
@@ -49,16 +49,16 @@ export function readContexts(path: string): Contexts {
   try {
     text = decodeText(readFileSync(path));
   } catch (error) {
-    // ENOTDIR: HOME is /dev/null.
+    // ENOTDIR occurs when HOME is /dev/null.
     if (hasCode(error, 'ENOENT', 'ENOTDIR')) return none;
-    if (hasCode(error, 'EACCES') && isInClosedFolder(path)) return none;
+    if (hasCode(error, 'EACCES') && isInaccessible(path)) return none;
     throw new SeqError('INVALID_ARGUMENT', `the contexts in '${path}' cannot be read: ${messageOf(error)}`, { cause: error });
   }
   return parseContexts(text, path);
 }
 
-/** `sudo -u seqsvr` may leave HOME as it was: this user cannot even see what is in there, and none of it is meant for it. */
-function isInClosedFolder(path: string): boolean {
+/** Detects another user's inaccessible home directory, which `sudo -u seqsvr` may leave in HOME. */
+function isInaccessible(path: string): boolean {
   try {
     statSync(path);
     return false;
@@ -73,7 +73,7 @@ export function parseContexts(text: string, path: string): Contexts {
     throw new SeqError('INVALID_ARGUMENT', `${path}: contexts take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`);
   let document: unknown;
   try {
-    document = parse(text, { maxAliasCount: 0 }) ?? {};
+    document = loadYaml().parse(text, { maxAliasCount: 0 }) ?? {};
   } catch (error) {
     throw new SeqError('INVALID_ARGUMENT', `${path} is not YAML: ${messageOf(error)}`, { cause: error });
   }
@@ -90,7 +90,7 @@ export function parseContexts(text: string, path: string): Contexts {
   return { current: name, contexts: found };
 }
 
-/** By hand, not by a schema: every command loads this file, and a schema library takes longer to load than the rest. */
+/** Validates by hand, because every command reads contexts and a schema library would dominate the startup time. */
 function fieldsOf(
   value: unknown,
   at: { readonly path: string; readonly key: string; readonly names?: readonly string[] },
@@ -108,21 +108,20 @@ function textOf(value: unknown, what: string): string {
   return value;
 }
 
-/** Writes the file as a whole, readable by its owner alone, or leaves it as it was. Throws INVALID_ARGUMENT when it cannot. */
+/** Replaces the file atomically and makes it readable only by its owner. Throws INVALID_ARGUMENT on failure. */
 export function writeContexts(path: string, { current, contexts }: Contexts): void {
-  if (path === '')
-    throw new SeqError('INVALID_ARGUMENT', 'contexts are kept in the home of a user, and this one has none: set HOME or XDG_CONFIG_HOME');
+  if (path === '') throw new SeqError('INVALID_ARGUMENT', 'cannot save contexts without a home directory: set HOME or XDG_CONFIG_HOME');
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
-    const draft = `${path}.${process.pid}.tmp`;
-    writeFileSync(draft, stringify(current === undefined ? { contexts } : { current, contexts }), { mode: 0o600 });
-    renameSync(draft, path);
+    const temporary = `${path}.${process.pid}.tmp`;
+    writeFileSync(temporary, loadYaml().stringify(current === undefined ? { contexts } : { current, contexts }), { mode: 0o600 });
+    renameSync(temporary, path);
   } catch (error) {
     throw new SeqError('INVALID_ARGUMENT', `the contexts cannot be written to '${path}': ${messageOf(error)}`, { cause: error });
   }
 }
 
-/** `what`: the flag or key that names it. */
+/** `what` is the flag or key that named the context. */
 export function unknownContext(name: string, contexts: Contexts['contexts'], what: string): SeqError {
   const names = Object.keys(contexts);
   return new SeqError(
@@ -134,24 +133,24 @@ export function unknownContext(name: string, contexts: Contexts['contexts'], wha
 /** Where the value of an option came from. */
 export type Source = 'flag' | 'environment' | 'context' | 'default';
 
-/** Flags before variables before the context before what is built in. Read when a command runs, not when it is declared. */
+/** Resolves options when a command runs. The order of precedence is flag, environment, context, default. */
 export class Settings {
   readonly #environment: NodeJS.ProcessEnv;
   readonly #named: string | undefined;
   #context: Context | undefined;
 
-  /** `context`: the name that a flag gave. */
+  /** `context` is the value of --context. */
   constructor(context?: string, environment: NodeJS.ProcessEnv = process.env) {
     this.#environment = environment;
     this.#named = context ?? nonEmpty(environment['SEQSVR_CONTEXT']);
   }
 
-  /** Throws INVALID_ARGUMENT for a context that is not there. */
+  /** Throws INVALID_ARGUMENT for an unknown context. */
   valueOf(key: ContextKey, flag: string | undefined): { readonly value: string | undefined; readonly source: Source } {
     if (flag !== undefined) return { value: flag, source: 'flag' };
     const variable = nonEmpty(this.#environment[variableOf(key)]);
     if (variable !== undefined) return { value: variable, source: 'environment' };
-    // A context that was named must be there, whether or not it says anything of this option.
+    // A named context must exist even if it does not set this option.
     const inContext = this.#inUse()[key];
     return inContext === undefined ? { value: undefined, source: 'default' } : { value: inContext, source: 'context' };
   }
@@ -171,7 +170,7 @@ export class Settings {
   }
 }
 
-/** The variable of an option, however its name is written: SEQSVR_TOKEN_FILE for `token-file` and `tokenFile`. */
+/** Returns an option's environment variable, such as SEQSVR_TOKEN_FILE for `token-file` or `tokenFile`. */
 export function variableOf(name: string): string {
   return `SEQSVR_${name
     .replaceAll(/[A-Z]/g, (letter) => `-${letter}`)

@@ -3,20 +3,20 @@ import { readTls } from '../daemon/tls-files.js';
 import { readToken } from '../daemon/token-file.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import type { DialSecurity } from '../rpc/client/channel.js';
-import { toldWire } from '../rpc/client/logging-channel.js';
-import { dialWire, type Wire } from '../rpc/transport.js';
+import { withCallLogging } from '../rpc/client/logging-channel.js';
+import { clientTransport, type Transport } from '../rpc/transport.js';
 import type { ConnectionArgs, DialFiles } from './connection.js';
 
 /**
- * How the calls of a command travel: plain, unless --ca says whom to believe. Apart from the flags themselves, for help does not wait for gRPC.
- * Throws INVALID_ARGUMENT for a file that cannot be read or used.
+ * Creates the transport for a command, with TLS if --ca is set. It is separate from connection.ts so that parsing flags
+ * does not load gRPC. Throws INVALID_ARGUMENT for an unreadable or invalid file.
  */
-export function wireOf({ tls, calls }: Pick<ConnectionArgs, 'tls' | 'calls'>): Wire {
-  const wire = dialWire({ security: securityOf(tls), request: calls?.request });
-  const tell = calls?.tell;
-  if (tell === undefined) return wire;
-  return toldWire(wire, ({ address, method, outcome, tookMs }) =>
-    tell(`${address} ${method.replace(/^\/seqsvr\.v1\./, '')}: ${outcome}${outcome === 'opened' ? '' : ` after ${Math.round(tookMs)}ms`}`),
+export function transportOf({ tls, calls }: Pick<ConnectionArgs, 'tls' | 'calls'>): Transport {
+  const wire = clientTransport({ security: securityOf(tls), request: calls?.request });
+  const log = calls?.log;
+  if (log === undefined) return wire;
+  return withCallLogging(wire, ({ address, method, outcome, tookMs }) =>
+    log(`${address} ${method.replace(/^\/seqsvr\.v1\./, '')}: ${outcome}${outcome === 'opened' ? '' : ` after ${Math.round(tookMs)}ms`}`),
   );
 }
 
@@ -29,7 +29,7 @@ function securityOf(tls: DialFiles | undefined): DialSecurity | undefined {
   };
 }
 
-/** The same for a page of an admin port: certificate or token, as --ca and the others say. Throws INVALID_ARGUMENT for a file that cannot be read. */
+/** Returns the HTTPS credentials for an admin port. Throws INVALID_ARGUMENT for an unreadable file. */
 export function httpOptionsOf(tls: ConnectionArgs['tls']): RequestOptions {
   if (tls === undefined) return {};
   const { tokenFile } = tls;

@@ -1,8 +1,9 @@
 import { createConnection } from 'node:net';
 import { connect } from 'node:tls';
-import { type Clock, sleep } from '../base/clock.js';
+import { type Clock, sleep, systemClock } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { type ErrorCode, SeqError } from '../base/errors.js';
+import { EXIT } from '../daemon/exit.js';
 import { splitAddress } from '../model/address.js';
 import type { RoutingTable } from '../model/routing.js';
 import { principalOfAltNames } from '../rpc/auth/access.js';
@@ -10,48 +11,65 @@ import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { AdminServiceService, type GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
+import { quietGrpc } from '../rpc/server/server.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
-import { wireOf } from './dial.js';
+import { transportOf } from './dial.js';
 
-/** For one question to one node, in ms: a dead node must not use up the whole command's time. */
+/** The timeout for one call to one node, so that a dead node cannot use up the whole command's time. */
 export const ATTEMPT_LIMIT_MS = 1_000;
-/** Between two rounds over all endpoints, in ms. */
+/** The pause between two rounds over all endpoints. */
 const ROUND_PAUSE_MS = 100;
+/** How long all endpoints may refuse connections before a command fails. This allows for a cluster that is starting. */
+export const REFUSED_LIMIT_MS = 1_000;
 
-/** What one node said of itself, or why it said nothing. */
+/** The probe passes if an endpoint neither accepts nor refuses within this time. */
+const ANSWER_LIMIT_MS = 300;
+
+/** A node's status, or the error from requesting it. */
 export interface NodeAnswer {
   readonly address: string;
   readonly status: GetStatusResponse | undefined;
-  /** '' when it answered. */
+  /** Empty if the node responded. */
   readonly error: string;
-  /** Of that error. */
   readonly code?: ErrorCode;
 }
 
-/** A cluster as its nodes tell it: the table that one of them had, and each node's own answer. */
+/** The routing table from one node and the status of every node. */
 export interface Inspection {
   readonly table: RoutingTable;
   readonly answers: readonly NodeAnswer[];
 }
 
-export interface AskOptions {
+interface QueryOptions {
   readonly pool: ChannelPool;
   readonly clock: Clock;
-  /** For the whole question, in ms. */
+  /** The timeout for all calls together. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Probes the endpoints, then runs `work` with a channel pool that is closed afterwards. */
+export async function withPool<Result>(args: ConnectionArgs, work: (pool: ChannelPool) => Promise<Result>): Promise<Result> {
+  quietGrpc();
+  await probe(args, systemClock);
+  const pool = new ChannelPool({ clock: systemClock, wire: transportOf(args) });
+  try {
+    return await work(pool);
+  } finally {
+    pool.close();
+  }
+}
+
 /**
- * The routing table of the first endpoint that has one, asked in turn until the time is up.
- * Throws UNAVAILABLE when none had it in time, ABORTED by its signal, and what an endpoint said when no retry can help.
+ * Tries the endpoints in order until one returns a routing table. Throws UNAVAILABLE on timeout, ABORTED if the signal
+ * fires, or the last error if none was retryable.
  */
-export async function fetchTable(endpoints: readonly string[], { pool, clock, timeoutMs, signal }: AskOptions): Promise<RoutingTable> {
+export async function fetchTable(endpoints: readonly string[], { pool, clock, timeoutMs, signal }: QueryOptions): Promise<RoutingTable> {
   for (const endpoint of endpoints) splitAddress(endpoint);
   const endMs = clock.nowMs() + timeoutMs;
   let last = new SeqError('UNAVAILABLE', 'no time was left');
   while (clock.nowMs() < endMs) {
-    let isHopeless = true;
+    let isPermanent = true;
     for (const endpoint of endpoints) {
       const attemptMs = Math.min(ATTEMPT_LIMIT_MS, endMs - clock.nowMs());
       if (attemptMs <= 0) break;
@@ -63,41 +81,41 @@ export async function fetchTable(endpoints: readonly string[], { pool, clock, ti
         if (!SeqError.is(error)) throw error;
         last = error;
       }
-      isHopeless &&= !last.retryable;
+      isPermanent &&= !last.retryable;
     }
-    if (isHopeless) throw last;
+    if (isPermanent) throw last;
     await sleep(clock, Math.min(ROUND_PAUSE_MS, Math.max(0, endMs - clock.nowMs())), signal);
   }
   const message = `no routing table from ${endpoints.join(', ')} within ${formatDuration(Math.round(timeoutMs))}: ${last.message}`;
   throw new SeqError('UNAVAILABLE', message, { definite: true, cause: last });
 }
 
-/** Asks every store and AllocSvr of the table, and every AllocSvr that the stores know of besides, all at once. */
-export async function inspectCluster(endpoints: readonly string[], options: AskOptions): Promise<Inspection> {
+/** Queries all nodes of the routing table concurrently, and then any further nodes that the stores report. */
+export async function inspectCluster(endpoints: readonly string[], options: QueryOptions): Promise<Inspection> {
   const leftMs = budgetOf(options.timeoutMs, options.clock);
-  // Some of the time is kept for the nodes, however long the table takes: an answer beats a guess.
-  const keptMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
-  const table = await fetchTable(endpoints, { ...options, timeoutMs: options.timeoutMs - keptMs });
-  options.pool.means(table.clusterId);
+  // Reserve some time for the status calls, however long fetching the table takes.
+  const reservedMs = Math.min(ATTEMPT_LIMIT_MS, options.timeoutMs / 2);
+  const table = await fetchTable(endpoints, { ...options, timeoutMs: options.timeoutMs - reservedMs });
+  options.pool.setCluster(table.clusterId);
   const named = new Set([...table.stores, ...table.allocs].map(({ address }) => address));
-  const first = await askAll([...named], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
-  const besides = membersOf(first).filter((address) => !named.has(address));
-  const second = await askAll([...new Set(besides)], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
+  const first = await fetchStatuses([...named], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
+  const unlisted = membersOf(first).filter((address) => !named.has(address));
+  const second = await fetchStatuses([...new Set(unlisted)], { ...options, timeoutMs: Math.min(ATTEMPT_LIMIT_MS, leftMs()) });
   return { table, answers: [...first, ...second] };
 }
 
 /**
- * Throws PERMISSION_DENIED or UNAUTHENTICATED when no node said anything, and one because its caller may not ask: then nobody knows how
- * they are, and "it does not answer" would be wrong.
+ * Throws PERMISSION_DENIED or UNAUTHENTICATED if no node returned a status and at least one denied access. Reporting
+ * the nodes as unreachable would be misleading.
  */
-export function requireTold(inspection: Inspection): Inspection {
+export function requireAccess(inspection: Inspection): Inspection {
   const { answers } = inspection;
   const denied = answers.find(({ code }) => code === 'PERMISSION_DENIED' || code === 'UNAUTHENTICATED');
   if (denied?.code === undefined || answers.some(({ status }) => status !== undefined)) return inspection;
   throw new SeqError(denied.code, denied.error, { definite: true, endpoint: denied.address });
 }
 
-export function askAll(addresses: readonly string[], options: AskOptions): Promise<NodeAnswer[]> {
+export function fetchStatuses(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
   return Promise.all(
     addresses.map(async (address) => {
       try {
@@ -121,36 +139,29 @@ function membersOf(answers: readonly NodeAnswer[]): string[] {
   });
 }
 
-/** How long every endpoint may refuse, in ms, before a command says so: a cluster that is just being started gets this much. */
-export const REFUSED_LIMIT_MS = 1_000;
-const PAUSE_MS = 100;
-/** Whoever neither accepts nor refuses within this time, in ms, is left to the call itself. */
-const ANSWER_LIMIT_MS = 300;
-
 /**
- * Resolves as soon as one endpoint does anything but refuse a connection. Throws UNAVAILABLE after REFUSED_LIMIT_MS of
- * nothing but refusals: nobody listens there, so the rest of the command's time would be spent in vain. Does nothing
- * when the user gave a timeout, for that is how long they want to wait.
+ * Fails fast if nothing is listening. Throws UNAVAILABLE once all endpoints have refused connections for
+ * REFUSED_LIMIT_MS. Does nothing if the user set a timeout, because the user then wants to wait that long.
  */
-export async function knock({ endpoints, isTimeoutGiven }: Pick<ConnectionArgs, 'endpoints' | 'isTimeoutGiven'>, clock: Clock): Promise<void> {
+export async function probe({ endpoints, isTimeoutGiven }: Pick<ConnectionArgs, 'endpoints' | 'isTimeoutGiven'>, clock: Clock): Promise<void> {
   if (isTimeoutGiven) return;
   const endMs = clock.nowMs() + REFUSED_LIMIT_MS;
-  while (!(await isAnyoneThere(endpoints, clock))) {
+  while (!(await isAnyListening(endpoints, clock))) {
     if (clock.nowMs() >= endMs) {
       throw new SeqError('UNAVAILABLE', `nobody listens at ${endpoints.join(', ')} (connection refused)`, { definite: true });
     }
-    await sleep(clock, PAUSE_MS);
+    await sleep(clock, ROUND_PAUSE_MS);
   }
 }
 
-function isAnyoneThere(endpoints: readonly string[], clock: Clock): Promise<boolean> {
+function isAnyListening(endpoints: readonly string[], clock: Clock): Promise<boolean> {
   return Promise.any(endpoints.map((endpoint) => unlessRefused(endpoint, clock))).then(
     () => true,
     () => false,
   );
 }
 
-/** Rejects when the connection is refused. Resolves when it is not, whatever else becomes of it. */
+/** Rejects if the connection is refused, and resolves on any other outcome. */
 function unlessRefused(endpoint: string, clock: Clock): Promise<void> {
   const { host, port } = splitAddress(endpoint);
   return new Promise((resolve, reject) => {
@@ -165,50 +176,67 @@ function unlessRefused(endpoint: string, clock: Clock): Promise<void> {
   });
 }
 
-export interface LivingOptions {
+interface LiveNodesOptions {
   readonly clusterId: string;
-  /** For nodes with TLS. Undefined, or of other roots: such a node does not say which cluster it is of, and counts as one of this. */
+  /** Without matching credentials, a TLS node does not reveal its cluster and is assumed to belong to this one. */
   readonly tls: DialFiles | undefined;
   readonly clock: Clock;
 }
 
-/** `NAME at ADDRESS` of every node among `addresses` that lives and is of the cluster, or may be. */
-export async function livingNodes(addresses: readonly string[], { clusterId, tls, clock }: LivingOptions): Promise<string[]> {
+/** Returns `NAME at ADDRESS` for each running node that belongs, or may belong, to the cluster. */
+export async function liveNodes(addresses: readonly string[], { clusterId, tls, clock }: LiveNodesOptions): Promise<string[]> {
   const plain = new ChannelPool({ clock });
-  const secure = tls && new ChannelPool({ clock, wire: wireOf({ tls }) });
-  const look = async (address: string): Promise<string[]> => {
-    // Its certificate says first how to ask: whoever speaks plain to a port with TLS only breaks the protocol there.
+  const secure = tls && new ChannelPool({ clock, wire: transportOf({ tls }) });
+  const identify = async (address: string): Promise<string[]> => {
+    // Detect TLS first, because a plaintext call to a TLS port only causes a protocol error.
     const certified = await certifiedNameAt(address, clock);
     const pool = certified === undefined ? plain : secure;
-    const [answer] = pool === undefined ? [] : await askAll([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
+    const [answer] = pool === undefined ? [] : await fetchStatuses([address], { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
     const name = answer?.status?.name ?? certified;
     const isOther = answer?.status !== undefined && answer.status.clusterId !== clusterId;
     return name === undefined || isOther ? [] : [`${name} at ${address}`];
   };
   try {
-    return (await Promise.all(addresses.map(look))).flat();
+    return (await Promise.all(addresses.map(identify))).flat();
   } finally {
     plain.close();
     secure?.close();
   }
 }
 
-/** The name in the certificate that a node shows to everybody who connects. Undefined: nobody is there, or nobody with such a certificate. */
+/** Returns the node name in the server's certificate, or `undefined` if no node certificate is presented. */
 function certifiedNameAt(address: string, clock: Clock): Promise<string | undefined> {
   return new Promise((resolve) => {
     const { host, port } = splitAddress(address);
-    // Nothing is told to the other side, so it need not be believed.
+    // No data is sent, so the server does not need to be verified.
     const socket = connect({ host: host.replace(/^\[(.*)\]$/, '$1'), port, rejectUnauthorized: false, ALPNProtocols: ['h2'] });
     const cancel = clock.after(ATTEMPT_LIMIT_MS, () => socket.destroy());
     socket.once('secureConnect', () => {
       resolve(principalOfAltNames(socket.getPeerCertificate().subjectaltname)?.name);
       socket.destroy();
     });
-    // `close` follows, and says the same.
+    // The `close` event follows and resolves the promise.
     socket.on('error', () => undefined);
     socket.once('close', () => {
       cancel();
       resolve(undefined);
     });
   });
+}
+
+/** The health of a node or a cluster. A boolean would not distinguish impaired service, no service and no information. */
+export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
+
+/** Maps health to an exit code. Both 'unavailable' and 'unknown' count as unreachable. */
+export function exitOfHealth(health: Health): number {
+  if (health === 'healthy') return EXIT.ok;
+  return health === 'degraded' ? EXIT.unhealthy : EXIT.unreachable;
+}
+
+/** Combines the health of several nodes. The result is at worst 'degraded' while any node is serving. */
+export function combinedHealth(all: readonly Health[]): Health {
+  const [first] = all;
+  if (first === undefined) return 'unknown';
+  if (all.every((health) => health === first)) return first;
+  return all.some((health) => health === 'healthy' || health === 'degraded') ? 'degraded' : 'unknown';
 }

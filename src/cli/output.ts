@@ -1,63 +1,70 @@
+import { createRequire } from 'node:module';
 import { styleText } from 'node:util';
-import { stringify } from 'yaml';
+import type * as Yaml from 'yaml';
 import { showVersion, type Version } from '../model/version.js';
-import type { CommandPath } from './command-tree.js';
 
-/** stdout is data, stderr is talk. */
+/** Results go to stdout, and diagnostics go to stderr. */
 export interface Output {
-  /** Writes data, exactly as given. */
+  /** Writes text to stdout without adding a newline. */
   out(text: string): void;
-  /** Writes one line of talk. */
+  /** Writes one line to stderr. */
   talk(line: string): void;
 }
 
-/** How a result is printed: for people, with more columns for people, or the same object for programs in either notation. */
+/** 'wide' is a table with more columns. JSON and YAML encode the same object. */
 export const FORMATS = ['table', 'wide', 'json', 'yaml'] as const;
-/** `id`: only names, one a line, of what a list has. For one command, so no variable and no context can ask for it. */
+/** 'id' prints one name per line. Only lists support it, so it cannot be set in the environment or a context. */
 export type Format = (typeof FORMATS)[number] | 'id';
 
-/** The version of every JSON or YAML object that the tools print. A field may join it; none changes its meaning or leaves. */
-export const API_VERSION = 'seqsvr/v1';
+/** The version of all JSON and YAML output. Fields may be added, but never removed or redefined. */
+const API_VERSION = 'seqsvr/v1';
+
+interface CommandResult {
+  readonly kind: string;
+  readonly body: object;
+  /** The text for the table and wide formats. */
+  readonly table: string;
+}
 
 export const processOutput: Output = {
   out: (text) => void process.stdout.write(inColour(text)),
   talk: (line) => void process.stderr.write(`${errorInColour(line)}\n`),
 };
 
-/** One JSON object: its kind, then `body`. 64-bit values are strings, for JSON numbers lose digits above 2^53. */
+/** Encodes a result as JSON. 64-bit values are strings, because JSON numbers lose precision above 2^53. */
 export function toJson(kind: string, body: object): string {
   return `${JSON.stringify(document(kind, body), textForBigint, 2)}\n`;
 }
 
-/** The same object in YAML: a 64-bit value is a quoted string there, too, and nothing is an anchor or a folded line. */
+/** Encodes a result as YAML, with 64-bit values as quoted strings and without anchors or folded lines. */
 export function toYaml(kind: string, body: object): string {
-  // By way of JSON, so that what is absent in one is absent in the other.
+  // Convert through JSON so that both formats omit the same fields.
   const plain: unknown = JSON.parse(JSON.stringify(document(kind, body), textForBigint));
-  return stringify(plain, { aliasDuplicateObjects: false, lineWidth: 0 });
+  return loadYaml().stringify(plain, { aliasDuplicateObjects: false, lineWidth: 0 });
 }
 
-/** Prints a result the way the caller asked for it. `table` is what people read, wide or not. */
-export function print(output: Output, format: Format, result: { readonly kind: string; readonly body: object; readonly table: string }): void {
+/** Loads the YAML library on first use, because most commands never need it. */
+export function loadYaml(): typeof Yaml {
+  return createRequire(import.meta.url)('yaml') as typeof Yaml;
+}
+
+/** Prints a result in the requested format. */
+export function print(output: Output, format: Format, result: CommandResult): void {
   output.out(textOf(format, result));
 }
 
-/** One of many results of one command, as they come: a JSON object a line, a YAML document each. */
-export function printOneOfMany(
-  output: Output,
-  format: Format,
-  result: { readonly kind: string; readonly body: object; readonly table: string },
-): void {
+/** Prints one result of a stream, as a JSON line or a YAML document. */
+export function printStreamed(output: Output, format: Format, result: CommandResult): void {
   if (format === 'json') output.out(`${JSON.stringify(document(result.kind, result.body), textForBigint)}\n`);
   else if (format === 'yaml') output.out(`---\n${toYaml(result.kind, result.body)}`);
   else output.out(result.table);
 }
 
-/** False: a program reads it, and finds all there is to say in the object. */
-export function isForPeople(format: Format): boolean {
+export function isHumanReadable(format: Format): boolean {
   return format === 'table' || format === 'wide';
 }
 
-function textOf(format: Format, { kind, body, table }: { readonly kind: string; readonly body: object; readonly table: string }): string {
+function textOf(format: Format, { kind, body, table }: CommandResult): string {
   if (format === 'json') return toJson(kind, body);
   if (format === 'id') return idLines(kind, body);
   return format === 'yaml' ? toYaml(kind, body) : table;
@@ -71,10 +78,10 @@ function textForBigint(_key: string, value: unknown): unknown {
   return typeof value === 'bigint' ? value.toString() : value;
 }
 
-/** Between columns: kubectl's three spaces, so that a value with a space in it still reads as one. */
+/** Three spaces between columns, as in kubectl, keep values that contain a space readable. */
 const GAP = '   ';
 
-/** One column: what stands above it, and the text of its cell in each row. '' shows as '-'. */
+/** A table column. An empty cell is shown as '-'. */
 export interface Column<Row> {
   readonly title: string;
   /** Only shown with `-o wide`. */
@@ -82,10 +89,10 @@ export interface Column<Row> {
   cell(row: Row): string;
 }
 
-/** Rows under titles, without borders, each line without trailing spaces and ended by a newline. */
+/** Renders a borderless table. Every line ends with a newline and has no trailing spaces. */
 export function renderTable<Row>(all: readonly Column<Row>[], rows: readonly Row[], format: Format = 'table'): string {
   const columns = all.filter(({ isWide }) => isWide !== true || format === 'wide');
-  const lines = [columns.map(({ title }) => title), ...rows.map((row) => columns.map((column) => shown(column.cell(row))))];
+  const lines = [columns.map(({ title }) => title), ...rows.map((row) => columns.map((column) => sanitize(column.cell(row))))];
   const widths = columns.map((_, index) => Math.max(...lines.map((line) => line[index]?.length ?? 0)));
   return lines.map((line) => `${renderLine(line, widths)}\n`).join('');
 }
@@ -97,20 +104,20 @@ function renderLine(cells: readonly string[], widths: readonly number[]): string
     .trimEnd();
 }
 
-/** A cell is one line of text: control characters of a hostile or broken peer do not reach the terminal. */
-function shown(text: string): string {
+/** Removes control characters, so that a hostile or broken node cannot send them to the terminal. */
+function sanitize(text: string): string {
   const clean = text.replaceAll(/\p{Cc}+/gu, ' ').trim();
   return clean === '' ? '-' : clean;
 }
 
 type Item = Readonly<Record<string, unknown>>;
 
-/** What of a result other commands take: a name, a run of sections, a file. */
+/** An ID is a value that other commands accept as an argument: a name, a range of sections or a file. */
 const NAME = (item: Item): string => String(item['name']);
-const SECTIONS = ({ firstSection, lastSection }: Item): string => runText(Number(firstSection), Number(lastSection));
+const SECTIONS = ({ firstSection, lastSection }: Item): string => rangeText(Number(firstSection), Number(lastSection));
 const VERSION = ({ version }: Item): string => showVersion(version as Version);
 
-/** Where the items of a result are, by its kind, and what `-o id` prints of each. '': the result is the one item. */
+/** For each kind of result, the key of its list and the ID of an item. The key '' selects the result itself. */
 const IDS: Readonly<Record<string, readonly [key: string, id: (item: Item) => string]>> = {
   ClusterStatus: ['nodes', NAME],
   ClusterVersion: ['nodes', NAME],
@@ -126,28 +133,8 @@ const IDS: Readonly<Record<string, readonly [key: string, id: (item: Item) => st
   ContextList: ['contexts', NAME],
 };
 
-/** Commands whose result is one of these kinds. The others refuse `-o id` before they do anything. */
-const WITH_IDS: ReadonlySet<string> = new Set([
-  'cluster status',
-  'cluster version',
-  'endpoint health',
-  'endpoint status',
-  'route history',
-  'member list',
-  'leader show',
-  'section list',
-  'alloc list',
-  'set list',
-  'snapshot list',
-  'config get-contexts',
-]);
-
-export function hasIds(path: CommandPath): boolean {
-  return WITH_IDS.has(path.join(' '));
-}
-
-/** One a line, as they stand in the object that JSON has; for `xargs` and loops. '' for a result without any. */
-export function idLines(kind: string, body: object): string {
+/** Formats a result for `-o id`, one ID per line. Returns '' if the result has no IDs. */
+function idLines(kind: string, body: object): string {
   const [key, idOf] = IDS[kind] ?? ['', () => ''];
   const items = IDS[kind] === undefined ? [] : key === '' ? [body as Item] : ((body as Item)[key] as readonly Item[]);
   return items.map((item) => `${idOf(item)}\n`).join('');
@@ -155,8 +142,8 @@ export function idLines(kind: string, body: object): string {
 
 type Colour = 'green' | 'yellow' | 'red';
 
-/** Words that say how something is, as tables have them. */
-const WORDS: Readonly<Record<string, Colour>> = {
+/** The colours of status words in tables. */
+const STATUS_COLOURS: Readonly<Record<string, Colour>> = {
   healthy: 'green',
   PASS: 'green',
   degraded: 'yellow',
@@ -173,23 +160,28 @@ const WORDS: Readonly<Record<string, Colour>> = {
   CORRUPT: 'red',
   NOSPACE: 'red',
 };
-const ANY_WORD = new RegExp(`(?<![\\w'-])(?:${Object.keys(WORDS).join('|')})(?![\\w'-])`, 'g');
+const STATUS_WORD = new RegExp(`(?<![\\w'-])(?:${Object.keys(STATUS_COLOURS).join('|')})(?![\\w'-])`, 'g');
 
-/** Text for people, with the words of state in colour. A program that reads JSON from a terminal gets what it gets from a file. */
+/** Colours status words. JSON is left unchanged, even on a terminal. */
 export function inColour(text: string, paint: (colour: Colour, word: string) => string = painterOf(process.stdout)): string {
-  return text.startsWith('{') ? text : text.replaceAll(ANY_WORD, (word) => paint(WORDS[word] ?? 'yellow', word));
+  return text.startsWith('{') ? text : text.replaceAll(STATUS_WORD, (word) => paint(STATUS_COLOURS[word] ?? 'yellow', word));
 }
 
-/** The beginning of an error in red: `error CODE`. */
+/** Colours the `error CODE` prefix red. */
 export function errorInColour(line: string, paint: (colour: Colour, word: string) => string = painterOf(process.stderr)): string {
   return line.replace(/^error\b[^:\n]*/, (head) => paint('red', head));
 }
 
-/** Node decides: colours only on a terminal, never with NO_COLOR, always with FORCE_COLOR. */
+/** styleText() colours only on a terminal, and honours NO_COLOR and FORCE_COLOR. */
 function painterOf(stream: NodeJS.WriteStream): (colour: Colour, word: string) => string {
   return (colour, word) => styleText(colour, word, { stream });
 }
 
-export function runText(first: number, last: number): string {
+export function rangeText(first: number, last: number): string {
   return first === last ? String(first) : `${first}..${last}`;
+}
+
+/** Formats an optional number as a table cell. */
+export function numberText(value: bigint | number | undefined): string {
+  return value === undefined ? '' : String(value);
 }

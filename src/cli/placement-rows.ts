@@ -5,29 +5,29 @@ import type { LeaseTerms } from '../model/lease.js';
 import type { Policy } from '../model/policy.js';
 import type { Geometry } from '../rpc/gen/seqsvr/v1/common.js';
 import type { AllocView, PlannedMove, SectionView } from '../rpc/gen/seqsvr/v1/placement.js';
-import { type Column, runText } from './output.js';
+import { type Column, rangeText } from './output.js';
 
-/** Neighbouring sections with the same numbers: one line of `seqctl section list`. */
-export interface SectionLine {
+/** One row of `seqctl section list`, which covers adjacent sections with equal values. */
+export interface SectionRow {
   readonly firstSection: number;
   readonly lastSection: number;
   readonly firstUid: bigint;
   readonly lastUid: bigint;
-  /** '' while nobody owns them. */
+  /** Empty if the sections are unassigned. */
   readonly alloc: string;
   readonly epoch: bigint;
   readonly base: bigint;
   readonly maxSeq: bigint;
-  /** Numbers above maxSeq that each uid can still have. */
+  /** How many numbers remain above maxSeq for each uid. */
   readonly headroom: bigint;
-  /** Where a planned move takes them; '' when none is planned. */
+  /** The target of a planned move. Empty if no move is planned. */
   readonly next: string;
-  /** Balancing leaves them where they are. */
+  /** Pinned sections are excluded from rebalancing. */
   readonly isPinned: boolean;
 }
 
-export const SECTION_COLUMNS: readonly Column<SectionLine>[] = [
-  { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => runText(firstSection, lastSection) },
+export const SECTION_COLUMNS: readonly Column<SectionRow>[] = [
+  { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => rangeText(firstSection, lastSection) },
   { title: 'COUNT', isWide: true, cell: ({ firstSection, lastSection }) => String(lastSection - firstSection + 1) },
   { title: 'UIDS', cell: ({ firstUid, lastUid }) => `${firstUid}..${lastUid}` },
   { title: 'ALLOC', cell: ({ alloc }) => alloc },
@@ -39,27 +39,27 @@ export const SECTION_COLUMNS: readonly Column<SectionLine>[] = [
   { title: 'PINNED', cell: ({ isPinned }) => (isPinned ? 'yes' : '') },
 ];
 
-/** Sections that move, or would: one line of a plan. */
-export interface MoveLine {
+/** One row of a move plan. */
+export interface MoveRow {
   readonly firstSection: number;
   readonly lastSection: number;
   readonly sectionCount: number;
-  /** '' when nobody owns them. */
+  /** Empty if the sections are unassigned. */
   readonly from: string;
   readonly to: string;
   readonly reason: string;
 }
 
-export const MOVE_COLUMNS: readonly Column<MoveLine>[] = [
-  { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => runText(firstSection, lastSection) },
+export const MOVE_COLUMNS: readonly Column<MoveRow>[] = [
+  { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => rangeText(firstSection, lastSection) },
   { title: 'COUNT', cell: ({ sectionCount }) => String(sectionCount) },
   { title: 'FROM', cell: ({ from }) => from },
   { title: 'TO', cell: ({ to }) => to },
   { title: 'REASON', cell: ({ reason }) => reason },
 ];
 
-/** A run, with the uids that it covers. Pure. */
-export function sectionLine({ firstSection, sectionCount, ...section }: SectionView, geometry: Geometry): SectionLine {
+/** Describes a range of sections and the uids that it covers. */
+export function sectionRow({ firstSection, sectionCount, ...section }: SectionView, geometry: Geometry): SectionRow {
   const size = BigInt(geometry.uidsPerSection);
   const end = geometry.firstUid + BigInt(firstSection + sectionCount) * size - 1n;
   return {
@@ -78,12 +78,12 @@ export function sectionLine({ firstSection, sectionCount, ...section }: SectionV
   };
 }
 
-export function moveLine({ firstSection, sectionCount, fromAllocId, toAllocId, reason }: PlannedMove): MoveLine {
+export function moveRow({ firstSection, sectionCount, fromAllocId, toAllocId, reason }: PlannedMove): MoveRow {
   return { firstSection, lastSection: firstSection + sectionCount - 1, sectionCount, from: fromAllocId, to: toAllocId, reason };
 }
 
-/** 'ID' or 'ID..ID', both ends included. Throws INVALID_ARGUMENT with the value and the rule. */
-export function parseSectionRun(text: string): { readonly firstSection: number; readonly sectionCount: number } {
+/** Parses 'ID' or the inclusive range 'FIRST..LAST'. Throws INVALID_ARGUMENT. */
+export function parseSectionRange(text: string): { readonly firstSection: number; readonly sectionCount: number } {
   const match = /^(\d{1,7})(?:\.\.(\d{1,7}))?$/.exec(text);
   const first = Number(match?.[1]);
   const last = Number(match?.[2] ?? match?.[1]);
@@ -92,47 +92,47 @@ export function parseSectionRun(text: string): { readonly firstSection: number; 
   return { firstSection: first, sectionCount: last - first + 1 };
 }
 
-/** How many of the sections of these moves are where they were to go, and how many are on their way there. Pure. */
+/** Counts the sections of `moves` that have reached their target and those that are still moving there. */
 export function progressOf(
-  moves: readonly MoveLine[],
+  moves: readonly MoveRow[],
   sections: readonly Pick<SectionView, 'firstSection' | 'sectionCount' | 'allocId' | 'nextAllocId'>[],
-): { readonly total: number; readonly done: number; readonly underWay: number } {
+): { readonly total: number; readonly done: number; readonly inFlight: number } {
   let total = 0;
   let done = 0;
-  let underWay = 0;
+  let inFlight = 0;
   for (const move of moves) {
     total += move.sectionCount;
     for (const { firstSection, sectionCount, allocId, nextAllocId } of sections) {
       const shared = Math.min(move.lastSection + 1, firstSection + sectionCount) - Math.max(move.firstSection, firstSection);
       if (shared <= 0) continue;
-      // One that is to go on from there has been there.
+      // A section at its target is done, even if another move is already planned.
       if (allocId === move.to) done += shared;
-      else if (nextAllocId === move.to) underWay += shared;
+      else if (nextAllocId === move.to) inFlight += shared;
     }
   }
-  return { total, done, underWay };
+  return { total, done, inFlight };
 }
 
-/** One line of `seqctl alloc list`. What is not known is undefined, and absent in JSON. */
-export interface AllocLine {
+/** One row of `seqctl alloc list`. Unknown values are `undefined` and omitted from JSON. */
+export interface AllocRow {
   readonly name: string;
-  /** joined, draining, or gone: it is dead, or was taken out. */
+  /** 'joined', 'draining', or 'gone' (dead or removed). */
   readonly state: string;
   readonly sections: number;
   readonly callsPerSecond: number;
-  /** Milliseconds since the leader last heard it. */
+  /** The time since the AllocSvr last contacted the leader. */
   readonly heardMsAgo: number | undefined;
-  /** Milliseconds until its lease is surely over. */
+  /** The time until its lease has certainly expired. */
   readonly waitLeftMs: number;
   readonly zone: string;
   readonly address: string;
   readonly incarnation: string;
 }
 
-/** The first digits of an incarnation tell the runs of one AllocSvr apart. */
+/** This many digits distinguish the incarnations of one AllocSvr. */
 const INCARNATION_SHOWN = 8;
 
-export const ALLOC_COLUMNS: readonly Column<AllocLine>[] = [
+export const ALLOC_COLUMNS: readonly Column<AllocRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'STATE', cell: ({ state }) => state },
   { title: 'SECTIONS', cell: ({ sections }) => String(sections) },
@@ -145,7 +145,7 @@ export const ALLOC_COLUMNS: readonly Column<AllocLine>[] = [
   { title: 'INCARNATION', isWide: true, cell: ({ incarnation }) => incarnation },
 ];
 
-export function allocLine({ id, address, zone, state, incarnation, sectionCount, heardMsAgo, waitLeftMs, callsPerSecond }: AllocView): AllocLine {
+export function allocRow({ id, address, zone, state, incarnation, sectionCount, heardMsAgo, waitLeftMs, callsPerSecond }: AllocView): AllocRow {
   return {
     name: id,
     state,
@@ -159,24 +159,24 @@ export function allocLine({ id, address, zone, state, incarnation, sectionCount,
   };
 }
 
-/** Leases are a matter of seconds: below ten of them tell the milliseconds. */
+/** Shows milliseconds below 10 s, because leases last only a few seconds. */
 function ageText(ms: number): string {
   return ms < 10_000 ? `${ms}ms` : formatAge(ms);
 }
 
 const PPM_PER_PERCENT = 10_000;
 
-/** A lease as it is committed, with the arbiter's wait. */
+/** The committed lease terms and the arbiter's wait before a failover. */
 export type CommittedLease = LeaseTerms & { readonly waitMs: number };
 
-/** One line for people. */
+/** Formats a policy as one line. The text is also committed as the reason for `policy set`. */
 export function policyText({ placement, standbys, isPaused, movesInFlightMax, silentShareMaxPercent }: Policy): string {
-  const who = standbys.length === 0 ? placement : `${placement} (standby: ${standbys.join(', ')})`;
-  const brake = silentShareMaxPercent === 100 ? 'no brake' : `brake above ${silentShareMaxPercent}% silent`;
-  return `placement ${who}, ${isPaused ? 'PAUSED' : 'not paused'}, at most ${movesInFlightMax} sections on their way, ${brake}`;
+  const mode = standbys.length === 0 ? placement : `${placement} (standby: ${standbys.join(', ')})`;
+  const guard = silentShareMaxPercent === 100 ? 'no brake' : `brake above ${silentShareMaxPercent}% silent`;
+  return `placement ${mode}, ${isPaused ? 'PAUSED' : 'not paused'}, at most ${movesInFlightMax} sections on their way, ${guard}`;
 }
 
-/** One line for people. */
+/** Formats lease terms as one line. The text is also committed as the reason for `lease set`. */
 export function leaseText({ leaseMs, driftPpm, marginMs, waitMs }: CommittedLease): string {
   const drift = `${driftPpm / PPM_PER_PERCENT}%`;
   return `lease ${formatDuration(leaseMs)}, drift ${drift}, margin ${formatDuration(marginMs)}: a silent AllocSvr is waited for ${formatDuration(waitMs)}`;

@@ -3,109 +3,102 @@ import { unknownCommand, unknownFlag } from '../base/did-you-mean.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
-import { setUpHeap } from '../daemon/heap.js';
 import { programVersion } from '../daemon/version.js';
-import { LOG_LEVELS } from '../telemetry/log-level.js';
-import { asLeaf, type Choose, COMMANDS, flagsIn, helpPage, LINE_WIDTH_MAX, NOT_HERE, pathOf } from './command-tree.js';
-import { addAlarm } from './commands/alarm.js';
-import { addAlloc } from './commands/alloc.js';
-import { addArbiter } from './commands/arbiter.js';
-import { addBench, addCheck } from './commands/bench.js';
-import { addCert } from './commands/cert.js';
-import { addCluster } from './commands/cluster.js';
-import { addCompletion } from './commands/completion.js';
-import { addConfig } from './commands/config.js';
-import { addDebug } from './commands/debug.js';
-import { addDoctor } from './commands/doctor.js';
-import { addEndpoint } from './commands/endpoint.js';
-import { addImport } from './commands/import.js';
-import { addInit } from './commands/init.js';
-import { addLeader } from './commands/leader.js';
-import { addMember } from './commands/member.js';
-import { addLease, addPolicy } from './commands/policy.js';
-import { addRoute } from './commands/route.js';
-import { addSection } from './commands/section.js';
-import { addSeq } from './commands/seq.js';
-import { addSet } from './commands/set.js';
-import { addSnapshot } from './commands/snapshot.js';
-import { addStore } from './commands/store.js';
-import { type CallLog, CONNECTION_OPTIONS, DEFAULT_PORT, fromEnv, parseConnection, parseFormat, parseWhole } from './connection.js';
-import { DEFAULT_ALLOCS, DEFAULT_STORES } from './dev/layout.js';
-import { FORMATS, hasIds, type Output, print } from './output.js';
-import { processTerminal, type Terminal, type Voices } from './terminal.js';
+import { COMMANDS, hasIds, NOT_HERE, type Noun, NOUNS, pathOf, seeAlso } from './command-tree.js';
+import { type Choose, type Command, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
+import type { CallLog } from './connection.js';
+import { FORMATS, type Output } from './output.js';
+import { processTerminal, type Terminal, type Streams } from './terminal.js';
 
-export interface ProgramOptions {
+/** The length of a request ID in hex digits, short enough to read aloud. */
+const REQUEST_DIGITS = 12;
+
+/** The hidden command that the completion scripts call. */
+const COMPLETE = '__complete';
+
+type ProgramStreams = Streams & { readonly calls?: CallLog };
+
+/** The module of a command failed to load: a broken installation, not a usage error. */
+class LoadError extends Error {}
+
+interface ProgramOptions {
   readonly name: 'seqsvr' | 'seqctl';
   readonly output: Output;
-  /** Default: the process's own. */
+  /** Defaults to the terminal of the process. */
   readonly terminal?: Terminal;
 }
 
-/** Runs one command line and gives its exit code. Never throws: it explains on stderr. */
+/** Runs one command line and returns its exit code. Errors are printed to stderr, not thrown. */
 export async function runProgram(args: readonly string[], { name, output, terminal = processTerminal }: ProgramOptions): Promise<number> {
   if (args[0] === COMPLETE) return complete(args.slice(1), name, { output, terminal });
   const request = systemRandom.id128().slice(0, REQUEST_DIGITS);
-  const calls = { request, tell: args.includes('--verbose') ? (line: string) => output.talk(line) : undefined };
-  const heard = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
-  let chosen: (() => Promise<number>) | undefined;
+  const calls = { request, log: args.includes('--verbose') ? (line: string) => output.talk(line) : undefined };
+  const commandOutput = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
+  let chosen: (() => number | Promise<number>) | undefined;
   try {
-    chosen = await chooseCommand(args, name, { output: heard, terminal, calls });
+    chosen = await chooseCommand(args, name, { output: commandOutput, terminal, calls });
   } catch (error) {
+    if (error instanceof LoadError) {
+      output.talk(`error: ${error.message}`);
+      return EXIT.failed;
+    }
     output.talk(`error: ${messageOf(error)}\nsee '${[name, ...pathOf(args)].join(' ')} --help'`);
     return EXIT.usage;
   }
-  // Nothing chosen and nothing wrong: --help or --version was printed.
+  // --help or --version was printed.
   if (chosen === undefined) return EXIT.ok;
   try {
     return await chosen();
   } catch (error) {
-    output.talk(explain(error, { debug: args.includes('--debug'), changes: changesOf(args), request }));
+    output.talk(explain(error, { debug: args.includes('--debug'), changes: unknownOutcomeAdvice(args), request }));
     return exitCodeOf(error);
   }
 }
 
-/** Of what a command is called in the audit trail, in hex digits: few enough to be read out. */
-const REQUEST_DIGITS = 12;
-
-/** Where the commands speak, and what their calls have in common. */
-type World = Voices & { readonly calls?: CallLog };
-
-/** What the scripts of `completion` call. It is for no person, so no help has it. */
-const COMPLETE = '__complete';
-
-/** Prints what may stand in the place of the last word, one a line. A shell has no use for an error: then there is nothing. */
-async function complete(words: readonly string[], name: string, voices: Voices): Promise<number> {
-  const { completionsFor } = await import('./commands/completion.js');
+/** Prints the completions for the last word, one per line. A failed lookup prints nothing. */
+async function complete(words: readonly string[], name: string, streams: Streams): Promise<number> {
+  const { completionsFor, liveNames } = await import('./commands/completion.js');
   const found = await completionsFor(words, {
-    help: async (path) => (await parse([...path, '--help'], name, voices)).shown,
-    names: async (kind, flags) => (await import('./commands/completion.js')).liveNames(kind, flags, voices),
+    commands: COMMANDS,
+    pathOf,
+    help: async (path) => (await parse([...path, '--help'], name, streams)).shown,
+    names: (kind, flags) => liveNames(kind, flags, streams),
   });
-  voices.output.out(found.map((word) => `${word}\n`).join(''));
+  streams.output.out(found.map((word) => `${word}\n`).join(''));
   return EXIT.ok;
 }
 
-/** What a command line asks to be run; undefined: nothing more, help or version was printed. Throws INVALID_ARGUMENT that says what is wrong with it. */
-export async function chooseCommand(args: readonly string[], name: string, voices: World): Promise<(() => Promise<number>) | undefined> {
+/**
+ * Parses a command line and returns its action, or `undefined` if help or the version was printed. Throws
+ * INVALID_ARGUMENT for a usage error.
+ */
+export async function chooseCommand(
+  args: readonly string[],
+  name: string,
+  streams: ProgramStreams,
+): Promise<(() => number | Promise<number>) | undefined> {
   const path = pathOf(args);
+  const related = seeAlso(path).map((command) => `${name} ${command}`);
   try {
-    const { chosen, shown, format } = await parse(withoutDashes(args), name, voices);
+    const { chosen, shown, format } = await parse(withoutDashes(args), name, streams);
     if (chosen !== undefined && format === 'id' && !hasIds(path))
       throw new SeqError('INVALID_ARGUMENT', `-o id is for lists, and ${path.join(' ')} prints none; there are ${FORMATS.join(', ')}`);
-    if (shown !== '') voices.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, { name, path }));
+    if (shown !== '') streams.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, related));
     return chosen;
   } catch (cause) {
-    // yargs keeps what is no flag under the name `_`, and fails in a way of its own when there is a flag of that name.
-    if (cause instanceof TypeError) throw new SeqError('INVALID_ARGUMENT', 'a flag has a name that none can have', { cause });
-    const page = async (): Promise<string> => helpPage((await parse([...path, '--help'], name, voices)).shown, { name, path });
+    if (cause instanceof LoadError) throw cause;
+    // yargs stores positionals under `_`, and throws a TypeError if a flag has that name.
+    if (cause instanceof TypeError) throw new SeqError('INVALID_ARGUMENT', 'invalid flag name', { cause });
+    const page = async (): Promise<string> => helpPage((await parse([...path, '--help'], name, streams)).shown, related);
     throw new SeqError('INVALID_ARGUMENT', await usageMessage(messageOf(cause), args, page), { cause });
   }
 }
 
-/** `shown`: what yargs would print, help or version; '' when it is a command to be run. */
-async function parse(args: readonly string[], name: string, voices: World) {
-  let chosen: (() => Promise<number>) | undefined;
+/** `shown` is the help or version text from yargs. It is empty if a command was chosen. */
+async function parse(args: readonly string[], name: string, streams: ProgramStreams) {
+  let chosen: (() => number | Promise<number>) | undefined;
   let shown = '';
-  const program = buildProgram(args, name, voices, (run) => {
+  const program = buildProgram(args, name, streams, (run) => {
     chosen = run;
   });
   const { output: format } = await program.parseAsync([...args], {}, (_error, _parsed, text) => {
@@ -114,22 +107,21 @@ async function parse(args: readonly string[], name: string, voices: World) {
   return { chosen, shown, format };
 }
 
-/** The whole command tree. What a command needs to run is imported when it runs: --help does not wait for gRPC. */
-export function buildProgram(args: readonly string[], name: string, voices: World, choose: Choose): Argv {
+function buildProgram(args: readonly string[], name: string, streams: ProgramStreams, choose: Choose): Argv {
   const program = yargs([...args])
     .scriptName(name)
     .usage('$0 <command>\n\nA replicated sequence service: every uid has a 64-bit number that only ever grows.')
-    // The flags that every command has come last, and under a title of their own.
+    // Global flags come last, under their own heading.
     .group(['help', 'quiet', 'verbose', 'debug', 'version'], 'General:')
-    .option('quiet', { type: 'boolean', default: false, describe: 'say nothing beside the result but errors' })
-    .option('verbose', { type: 'boolean', default: false, describe: 'say which node was called for what, and how long that took' })
-    .option('debug', { type: 'boolean', default: false, describe: 'show where an error happened' })
-    // No flag, so no line can have it: parseConnection() hands it on to whatever makes calls.
+    .option('quiet', { type: 'boolean', default: false, describe: 'Print only results and errors' })
+    .option('verbose', { type: 'boolean', default: false, describe: 'Log each call with its target and duration' })
+    .option('debug', { type: 'boolean', default: false, describe: 'Print stack traces for errors' })
+    // Users cannot set `calls`. parseConnection() passes it on to the transport.
     .middleware((flags) => {
-      flags['calls'] = voices.calls;
+      flags['calls'] = streams.calls;
     })
     .version(programVersion())
-    // The rest of what it says is not translated either, and usageMessage() reads it.
+    // No other output is translated, and usageMessage() parses the English messages.
     .locale('en')
     .strict()
     .strictCommands()
@@ -138,62 +130,38 @@ export function buildProgram(args: readonly string[], name: string, voices: Worl
     .fail(false)
     .wrap(Math.min(LINE_WIDTH_MAX, process.stdout.columns ?? LINE_WIDTH_MAX))
     .parserConfiguration({ 'duplicate-arguments-array': false })
-    .example('$0 dev', 'start a whole cluster on this machine')
-    .example('$0 seq next 42', 'take a number for uid 42')
-    .example('$0 member list', 'the StoreSvrs and how far they are')
-    .epilogue('Exit codes: 0 ok, 1 failed, 2 usage, 3 unreachable or too late, 4 not healthy, 5 refused for safety, 6 denied, 130 interrupted.');
-  for (const add of [addDev, addStart, addVerify, addVersion]) add(program, voices.output, choose);
-  for (const add of [
-    addSeq,
-    addCluster,
-    addRoute,
-    addEndpoint,
-    addMember,
-    addLeader,
-    addSection,
-    addAlloc,
-    addArbiter,
-    addPolicy,
-    addLease,
-    addSet,
-    addSnapshot,
-    addImport,
-    addStore,
-    addAlarm,
-    addInit,
-    addCert,
-    addConfig,
-    addCompletion,
-    addBench,
-    addCheck,
-    addDoctor,
-    addDebug,
-  ])
-    add(program, voices, choose);
+    .example('$0 dev', 'Start a local cluster')
+    .example('$0 seq next 42', 'Allocate a number for uid 42')
+    .example('$0 member list', 'List the StoreSvrs')
+    .epilogue('Exit codes: 0 ok, 1 failed, 2 usage, 3 unreachable or timed out, 4 unhealthy, 5 refused for safety,\n6 denied, 130 interrupted.');
+  for (const [word, noun] of Object.entries(NOUNS)) addNoun(program, { word, noun, streams, choose });
   return program;
 }
 
-/** Where to look when the answer to a change was lost, by the group of its command. */
-const LOOK_AT: Readonly<Record<string, string>> = {
-  member: 'member list',
-  leader: 'member list',
-  section: 'section list',
-  alloc: 'alloc list',
-  arbiter: 'arbiter status',
-  policy: 'policy show',
-  lease: 'lease show',
-  set: 'set list',
-  import: 'seq current',
-  debug: 'debug loglevel',
-};
-
-/** What an error may leave open that says nothing of numbers. */
-function changesOf(args: readonly string[]): string | undefined {
-  const group = args.find((arg) => Object.hasOwn(LOOK_AT, arg));
-  return group === undefined ? undefined : `whether it was done is not known; 'seqctl ${LOOK_AT[group]}' shows what is`;
+/** yargs calls only the builder of the noun on the command line, so no other module is loaded. */
+function addNoun(
+  program: Argv,
+  { word, noun, streams, choose }: { readonly word: string; readonly noun: Noun; readonly streams: Streams; readonly choose: Choose },
+): void {
+  let command: Command | undefined;
+  const build = async (parser: Argv): Promise<Argv> => {
+    const define = await noun.load().catch((cause: unknown) => {
+      throw new LoadError(`cannot load the ${word} command: ${messageOf(cause)}`, { cause });
+    });
+    command = define(streams, choose);
+    if (noun.subcommands !== undefined) parser.demandCommand(1, `${word} needs a command: ${noun.subcommands.join(' or ')}`);
+    return command.build(parser);
+  };
+  program.command(word, noun.summary, build, (args) => command?.handle(args));
 }
 
-/** yargs names what it does not know, and no more. `page` is the help of the command that was meant. */
+/** Returns the advice to print if an administrative change has an unknown outcome. */
+function unknownOutcomeAdvice(args: readonly string[]): string | undefined {
+  const lookAt = args.map((arg) => NOUNS[arg]?.lookAt).find((command) => command !== undefined);
+  return lookAt === undefined ? undefined : `whether it was done is not known; 'seqctl ${lookAt}' shows what is`;
+}
+
+/** Adds a suggestion to yargs' error for an unknown command or flag. `page` returns the command's help. */
 async function usageMessage(message: string, args: readonly string[], page: () => Promise<string>): Promise<string> {
   const word = /^Unknown commands?: ([^,]+)/.exec(message)?.[1];
   if (word !== undefined) {
@@ -208,121 +176,11 @@ async function usageMessage(message: string, args: readonly string[], page: () =
 }
 
 /**
- * yargs gives a command's positionals nothing of what follows a `--`. A negative number is no flag to it, so `-- -1`
- * means the same without the `--`; where flags follow, the line stays as it is and is refused.
+ * Removes `--`, because yargs does not fill positionals from what follows it. This is safe for `-- -1`, since yargs
+ * does not treat a negative number as a flag. If flags follow, the line is left unchanged and is rejected.
  */
 function withoutDashes(args: readonly string[]): readonly string[] {
   const at = args.indexOf('--');
   if (at === -1 || args.slice(at + 1).some((arg) => /^-[^\d]/.test(arg))) return args;
   return args.toSpliced(at, 1);
-}
-
-function addDev(program: Argv, output: Output, choose: Choose): void {
-  program.command(
-    'dev',
-    'start a whole cluster on this machine, each node a process of its own',
-    (command) =>
-      asLeaf(command)
-        .option(
-          'data',
-          fromEnv('data', { type: 'string', default: './seqsvr-data', describe: 'folder for data, configs and logs', requiresArg: true }),
-        )
-        .option(
-          'port',
-          fromEnv('port', {
-            type: 'string',
-            default: String(DEFAULT_PORT),
-            describe: 'the address clients use first (0: any free)',
-            requiresArg: true,
-          }),
-        )
-        .option('stores', { type: 'string', describe: `StoreSvrs: 1, 3 or 5 (default ${DEFAULT_STORES}, or what the data has)`, requiresArg: true })
-        .option('allocs', { type: 'string', default: String(DEFAULT_ALLOCS), describe: 'AllocSvrs', requiresArg: true })
-        .option('restart', { type: 'boolean', default: true, describe: 'start a node that died again (--no-restart: leave it down)' })
-        .example('$0 dev', `three stores and three AllocSvrs behind 127.0.0.1:${DEFAULT_PORT}`)
-        .example('$0 dev --data /var/tmp/seq --port 7700 --no-restart', 'other data, another port, and what dies stays dead'),
-    (args) => {
-      choose(async () => {
-        const options = {
-          data: args.data,
-          port: parseWhole('--port', args.port),
-          stores: args.stores === undefined ? undefined : parseWhole('--stores', args.stores),
-          allocs: parseWhole('--allocs', args.allocs),
-          restart: args.restart,
-        };
-        return (await import('./dev/dev.js')).dev(options, output);
-      });
-    },
-  );
-}
-
-function addStart(program: Argv, _output: Output, choose: Choose): void {
-  program.command(
-    'start',
-    'run one node, a store or an AllocSvr, until SIGTERM',
-    (command) =>
-      asLeaf(command)
-        .option('config', fromEnv('config', { type: 'string', demandOption: true, describe: 'the config file (YAML)', requiresArg: true }))
-        .option('log-level', fromEnv('log-level', { choices: LOG_LEVELS, default: 'info' as const, describe: 'drop log lines below it' }))
-        .option('worker', {
-          type: 'string',
-          describe: 'which worker of an AllocSvr config to be, from 1 (its supervisor says)',
-          hidden: true,
-          requiresArg: true,
-        })
-        .example('$0 start --config /etc/seqsvr/store.yaml', 'see deploy/config for files with every key explained'),
-    (args) =>
-      choose(async () => {
-        const worker = args.worker === undefined ? undefined : parseWhole('--worker', args.worker);
-        setUpHeap();
-        return (await import('../daemon/start.js')).start({ config: args.config, logLevel: args.logLevel, worker });
-      }),
-  );
-}
-
-function addVerify(program: Argv, output: Output, choose: Choose): void {
-  program.command(
-    'verify',
-    'check a recorded history: was every number handed out once, and in order',
-    (command) =>
-      asLeaf(command)
-        .option('history', {
-          type: 'string',
-          demandOption: true,
-          describe: 'the file: a JSON object a line, docs/history-format.md',
-          requiresArg: true,
-        })
-        .option('timeline', { type: 'string', describe: 'where to draw what is violated, as a page for a browser', requiresArg: true })
-        .options({ output: CONNECTION_OPTIONS.output })
-        .example('$0 verify --history run.jsonl', 'prints OK, or VIOLATED with the offending pairs and exit code 1')
-        .example('$0 verify --history run.jsonl --timeline run.html', 'draws the violations in time'),
-    (args) =>
-      choose(async () =>
-        (await import('./commands/verify.js')).verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output),
-      ),
-  );
-}
-
-function addVersion(program: Argv, output: Output, choose: Choose): void {
-  program.command(
-    'version',
-    'the version of this program, and of the nodes of a cluster',
-    (command) =>
-      asLeaf(command)
-        .option('server', { type: 'boolean', default: false, describe: 'ask the nodes, too: the same as cluster version' })
-        .options(CONNECTION_OPTIONS)
-        .example('$0 version -o json', 'for a program')
-        .example('$0 version --server', 'do all nodes run the same?'),
-    (args) =>
-      choose(async () => {
-        if (args.server) return (await import('./commands/cluster.js')).clusterVersion(parseConnection(args), output);
-        const version = programVersion();
-        print(output, parseFormat(args.output), {
-          kind: 'Version',
-          body: { version, node: process.version },
-          table: `seqsvr ${version} (node ${process.version})\n`,
-        });
-        return EXIT.ok;
-      }),
-  );
 }

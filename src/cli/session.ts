@@ -1,57 +1,49 @@
 import { systemClock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { Policy } from '../model/policy.js';
-import { ChannelPool } from '../rpc/client/channel-pool.js';
-import { policyFromWire, policyToWire } from '../rpc/codec/model.js';
+import { NO_SETS, type SetMap } from '../model/sets.js';
+import { policyFromWire, policyToWire, setMapFromWire } from '../rpc/codec/model.js';
 import { AdminServiceService as Admin, type ListMembersResponse, type StoreMember } from '../rpc/gen/seqsvr/v1/admin.js';
 import { type GetArbiterResponse, PlacementServiceService as Placement } from '../rpc/gen/seqsvr/v1/placement.js';
-import { quietGrpc } from '../rpc/server/server.js';
 import type { ConnectionArgs } from './connection.js';
-import { wireOf } from './dial.js';
-import { knock } from './inspect.js';
+import { withPool } from './inspect.js';
 import { bestOf, StoreFinder } from './store-finder.js';
-import type { Voices } from './terminal.js';
+import type { Streams } from './terminal.js';
 
-/** How often a wait looks again, in ms. */
-const LOOK_EVERY_MS = 250;
+const POLL_EVERY_MS = 250;
 
-/** Runs one command on the members of a set; its time counts from here. */
-export async function withMembers<Result>(args: ConnectionArgs, voices: Voices, work: (session: MemberSession) => Promise<Result>): Promise<Result> {
-  quietGrpc();
-  await knock(args, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: wireOf(args) });
-  try {
+/** Runs `work` in a session with the stores of a set. The command's timeout starts here. */
+export async function withSession<Result>(args: ConnectionArgs, streams: Streams, work: (session: StoreSession) => Promise<Result>): Promise<Result> {
+  return withPool(args, async (pool) => {
     const finder = new StoreFinder({ endpoints: args.endpoints, pool, clock: systemClock, timeoutMs: args.timeoutMs });
-    return await work(new MemberSession(finder, voices));
-  } finally {
-    pool.close();
-  }
+    return work(new StoreSession(finder, streams));
+  });
 }
 
-/** What the member commands share: the confirmed list, changes that are looked at when nobody knows, and waits. */
-export class MemberSession {
+/** Lets a command read and change the membership through the leader, and wait for changes to complete. */
+export class StoreSession {
   readonly finder: StoreFinder;
-  readonly #voices: Voices;
-  #lastWord = '';
+  readonly #voices: Streams;
+  #lastMessage = '';
 
-  constructor(finder: StoreFinder, voices: Voices) {
+  constructor(finder: StoreFinder, streams: Streams) {
     this.finder = finder;
-    this.#voices = voices;
+    this.#voices = streams;
   }
 
-  /** The cluster that the endpoints belong to. Throws UNAVAILABLE when none of them is a member of one. */
+  /** Returns the ID of the endpoints' cluster. Throws UNAVAILABLE if no responding store is a member. */
   async clusterId(): Promise<string> {
     const clusterId = bestOf(await this.finder.search())?.status.clusterId;
     if (clusterId === undefined) throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
     return clusterId;
   }
 
-  /** As the leader has it, confirmed by a quorum: whatever was done before is in it. */
+  /** Lists the members with a quorum read, so the result includes all earlier changes. */
   list(): Promise<ListMembersResponse> {
     return this.finder.callLeader((channel, options) => channel.call(Admin.listMembers, { confirm: true }, options));
   }
 
-  /** The member of that name; of two, the one that is not on its way in. Throws INVALID_ARGUMENT with the names there are. */
+  /** Finds a member by name, preferring the old member to its replacement. Throws INVALID_ARGUMENT if there is none. */
   async member(name: string): Promise<StoreMember> {
     const { members } = await this.list();
     const found = members.filter((member) => member.name === name).sort((one, other) => one.replacesId - other.replacesId)[0];
@@ -62,8 +54,8 @@ export class MemberSession {
   }
 
   /**
-   * Makes one change through the leader. When its answer is lost, looks whether it was made: `isDone` judges the
-   * confirmed list. Throws what the leader said, or what was lost when it was not made.
+   * Sends a change to the leader. If the reply is lost, `isDone` checks the confirmed member list, and a change that
+   * was not applied is retried. Throws the leader's error, or the original error if retrying is not possible.
    */
   async change(send: Parameters<StoreFinder['callLeader']>[0], isDone: (members: readonly StoreMember[]) => boolean): Promise<void> {
     for (;;) {
@@ -72,68 +64,74 @@ export class MemberSession {
         return;
       } catch (error) {
         if (!SeqError.is(error) || error.definite || this.finder.leftMs === 0) throw error;
-        const isMade = await this.list().then(
+        const isApplied = await this.list().then(
           ({ members }) => isDone(members),
-          // Nobody can be asked: then the answer that was lost is what there is to tell.
+          // If the list is unavailable too, report the original error.
           () => undefined,
         );
-        if (isMade === true) return;
-        if (isMade === undefined) throw error;
+        if (isApplied === true) return;
+        if (isApplied === undefined) throw error;
         if (!error.retryable) throw error;
-        await this.finder.pause(LOOK_EVERY_MS);
+        await this.finder.pause(POLL_EVERY_MS);
       }
     }
+  }
+
+  /** Polls the confirmed member list until `state` returns `undefined`. See pollUntil(). */
+  until(goal: string, state: (members: readonly StoreMember[]) => string | undefined): Promise<void> {
+    return this.pollUntil(goal, async () => state((await this.list()).members));
   }
 
   /**
-   * Looks at the confirmed list again and again until `state` says that all is done: undefined. What it says otherwise is
-   * shown to whoever watches, and is the reason when the time is over: TIMEOUT, definite, for what was asked for is under way.
+   * Calls `poll` until it returns `undefined`, and shows its other results as progress. Throws TIMEOUT with the last
+   * result. That error is definite, because the change has already been accepted.
    */
-  until(goal: string, state: (members: readonly StoreMember[]) => string | undefined): Promise<void> {
-    return this.untilSeen(goal, async () => state((await this.list()).members));
-  }
-
-  /** The same for anything that can be looked at. */
-  async untilSeen(goal: string, look: () => Promise<string | undefined>, everyMs = LOOK_EVERY_MS): Promise<void> {
-    let word = 'nothing was heard yet';
+  async pollUntil(goal: string, poll: () => Promise<string | undefined>, everyMs = POLL_EVERY_MS): Promise<void> {
+    let message = 'no response yet';
     while (this.finder.leftMs > 0) {
       try {
-        const now = await look();
+        const now = await poll();
         if (now === undefined) return;
-        word = now;
+        message = now;
         this.progress(now);
       } catch (error) {
-        // A leader that hands over in the middle, as when it is the one removed, is no failure of the wait.
+        // Keep waiting through a leader change, which happens when the leader itself is removed.
         if (!SeqError.is(error) || !error.retryable) throw error;
-        word = error.message;
+        message = error.message;
       }
       await this.finder.pause(everyMs);
     }
-    throw new SeqError('TIMEOUT', `the change was made, but ${goal} takes longer than the time given: ${word}; it goes on by itself`, {
+    throw new SeqError('TIMEOUT', `the change was made, but ${goal} did not finish in time: ${message}; it continues in the background`, {
       definite: true,
     });
   }
 
-  /** One line for each new word, to whoever watches. */
-  progress(word: string): void {
-    if (word === this.#lastWord || !this.#voices.terminal.isWatched) return;
-    this.#lastWord = word;
-    this.#voices.output.talk(word);
+  /** Prints a progress message if it is new and stderr is a terminal. */
+  progress(message: string): void {
+    if (message === this.#lastMessage || !this.#voices.terminal.isWatched) return;
+    this.#lastMessage = message;
+    this.#voices.output.talk(message);
   }
 }
 
-export function askArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {
+export function fetchArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {
   return finder.callLeader((channel, options) => channel.call(Placement.getArbiter, {}, options));
 }
 
-/** Returns it as committed. */
+/** Returns the committed policy. */
 export async function setPolicy(finder: StoreFinder, policy: Policy, reason: string): Promise<Policy> {
   const request = { policy: policyToWire(policy), reason };
   const answer = await finder.callLeader((channel, options) => channel.call(Placement.setPolicy, request, options));
   return policyFromWire(answer.policy);
 }
 
-/** What was done, and why its operator did it. */
+/** Formats the reason that the history records for an operator's action. */
 export function reasonFor(what: string, reason: string): string {
   return reason === '' ? `operator: ${what}` : `operator: ${what}: ${reason}`;
+}
+
+/** Fetches the set map from the leader. Version 0 means that there is no map. */
+export async function fetchSetMap(finder: StoreFinder): Promise<SetMap> {
+  const { sets } = await finder.callLeader((channel, options) => channel.call(Placement.getSets, {}, options));
+  return sets === undefined || sets.version === 0n ? NO_SETS : setMapFromWire(sets);
 }

@@ -4,15 +4,21 @@ import { EXIT, RefusedError } from '../daemon/exit.js';
 import type { ConnectionArgs } from './connection.js';
 import { type Output, print } from './output.js';
 
-/** Who sits in front of the program, if anybody does. */
+/** The input and output of a command, like kubectl's IOStreams. */
+export interface Streams {
+  readonly output: Output;
+  readonly terminal: Terminal;
+}
+
+/** The user's terminal, if there is one. */
 export interface Terminal {
-  /** Somebody can answer a question. */
+  /** True if the user can answer a prompt. */
   readonly isInteractive: boolean;
-  /** Somebody watches stderr: then a wait shows how far it is. */
+  /** True if stderr is a terminal, which enables progress messages. */
   readonly isWatched: boolean;
-  /** Somebody looks at stdout: then it may be cleared and drawn anew. Undefined: nobody does. */
+  /** True if stdout is a terminal, which may be cleared and redrawn. */
   readonly isScreen?: boolean;
-  /** One line of answer, without its end. '' when there will be none. */
+  /** Prompts for one line and returns it without the newline. Returns '' at the end of input. */
   ask(question: string): Promise<string>;
 }
 
@@ -22,13 +28,13 @@ export const processTerminal: Terminal = {
   isScreen: process.stdout.isTTY,
   ask: (question) =>
     new Promise((resolve, reject) => {
-      // On stderr: stdout is for data, and may be a file.
+      // Prompt on stderr, because stdout carries results and may be redirected.
       const lines = createInterface({ input: process.stdin, output: process.stderr });
       lines.once('SIGINT', () => {
         reject(new SeqError('ABORTED', 'interrupted: nothing was done', { definite: true }));
         lines.close();
       });
-      // Ctrl-D is an answer too: no.
+      // Ctrl-D declines.
       lines.once('close', () => resolve(''));
       lines.question(question, (answer) => {
         resolve(answer.trim());
@@ -38,35 +44,29 @@ export const processTerminal: Terminal = {
 };
 
 /**
- * Resolves when the user means it: said so by a flag, or typed `word` back. Throws RefusedError otherwise, and when nobody
- * is there to be asked. `flag` is the flag that says so.
+ * Resolves if the user passed `flag` or types `word` at the prompt. Throws RefusedError for any other answer, or if
+ * there is no terminal.
  */
 export async function confirm(
   ask: { readonly consequence: string; readonly word: string; readonly isConfirmed: boolean; readonly flag: string },
   { terminal }: { readonly terminal: Terminal },
 ): Promise<void> {
   if (ask.isConfirmed) return;
-  if (!terminal.isInteractive) throw new RefusedError(`${ask.consequence}; nobody is here to confirm it: give ${ask.flag} to mean it`);
-  // In the question, which --quiet does not hush.
-  const answer = await terminal.ask(`${ask.consequence}\ntype ${ask.word} to go on: `);
+  if (!terminal.isInteractive) throw new RefusedError(`${ask.consequence}; there is no terminal to confirm on: give ${ask.flag} to proceed`);
+  // The consequence is part of the prompt so that --quiet does not hide it.
+  const answer = await terminal.ask(`${ask.consequence}\ntype ${ask.word} to continue: `);
   if (answer !== ask.word) throw new RefusedError(`nothing was done: got '${answer}', not '${ask.word}'`);
 }
 
 /**
- * What `--dry-run` of a change prints. All that can be asked was asked by then: what would be refused for its words, or for
- * a name that nobody has, was refused. The leader's last word, as on a quorum, comes only with the change itself.
+ * Prints the result of `--dry-run`. Arguments and names have been validated by now, but the leader runs its own checks,
+ * such as for quorum, only on the real change.
  */
 export function printDryRun(
-  { output }: Voices,
+  { output }: Streams,
   args: Pick<ConnectionArgs, 'output'>,
   plan: { readonly command: string; readonly change: string },
 ): number {
   print(output, args.output, { kind: 'DryRun', body: plan, table: `nothing was done; without --dry-run ${plan.change}\n` });
   return EXIT.ok;
-}
-
-/** Where a command speaks. */
-export interface Voices {
-  readonly output: Output;
-  readonly terminal: Terminal;
 }

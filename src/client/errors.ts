@@ -1,13 +1,16 @@
 import { optional, SeqError } from '../base/errors.js';
 import { isDialable } from '../model/address.js';
 
-/** What an error means to a client when the other side, or the way there, made it. */
+/** The retry delay suggested to a caller when too many calls are in flight. */
+const BUSY_RETRY_AFTER_MS = 100;
+
+/** Translates an error from a server or the network into what it means for the client. */
 export function asRemote(error: SeqError): SeqError {
-  // A node that is closing is one that cannot serve now; another one can.
+  // CLOSED refers to the server here, and another server may be available.
   return error.code === 'CLOSED' ? new SeqError('UNAVAILABLE', error.message, { definite: error.definite, cause: error.cause }) : error;
 }
 
-/** Who was asked, and one attempt counted. A redirect that nobody can dial is dropped. */
+/** Attributes an error to one attempt at `address`. Drops a redirect to an invalid address. */
 export function atAddress(error: SeqError, address: string): SeqError {
   const { code, message, definite, cause, retryAfterMs, redirect, seenVersion, misdirected } = error;
   return new SeqError(code, message, {
@@ -22,12 +25,20 @@ export function atAddress(error: SeqError, address: string): SeqError {
   });
 }
 
-/** The node did not answer, or answered nonsense, or is another one. A refusal is an answer. */
-export function isSuspect(error: SeqError): boolean {
+/** Whether the node did not respond, violated the protocol or is the wrong node. A rejection is a valid response. */
+export function isNodeFailure(error: SeqError): boolean {
   if (error.misdirected !== undefined) return true;
   return !error.definite && (error.code === 'UNAVAILABLE' || error.code === 'TIMEOUT' || error.code === 'PROTOCOL');
 }
 
-export function protocol(what: string): SeqError {
+export function protocolError(what: string): SeqError {
   return new SeqError('PROTOCOL', `the server broke the protocol: ${what}`);
+}
+
+export function busyError(message: string): SeqError {
+  return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: BUSY_RETRY_AFTER_MS });
+}
+
+export function closedError(): SeqError {
+  return new SeqError('CLOSED', 'the client was closed');
 }

@@ -1,97 +1,112 @@
 import type { SeqError } from '../base/errors.js';
-import { bigOf, highOf, lowOf } from '../base/uint64.js';
-import type { Seq } from '../model/ids.js';
+import { toBigInt, highOf, lowOf } from '../base/uint64.js';
+import { type Seq, UID_MAX } from '../model/ids.js';
+import type { RoutingTable } from '../model/routing.js';
+import { pushTo } from './next-many.js';
 import { NEXT_MANY_UIDS_MAX } from './options.js';
-import type { SetLink } from './routing/set.js';
+import type { SetConnection } from './routing/set.js';
 import type { Ops } from './transport/frame.js';
-import type { Lane } from './transport/stream.js';
+import type { OperationStream } from './transport/stream.js';
 
 const TWO_32 = 2 ** 32;
-const UID_MAX = 2n ** 64n - 1n;
-/** A string of so many digits is an exact number. */
+/** A decimal string of at most this many digits converts to a `number` exactly. */
 const DIGITS_MAX = 15;
 
-/** What the client does for calls that went the fast way. */
-export interface FastHost {
+/** What the fast path needs from the client. */
+interface FastPathHost {
   readonly timeoutMs: number;
-  readonly home: SetLink;
-  /** False: there are too many calls already. */
-  begin(link: SetLink): boolean;
-  end(link: SetLink): void;
-  /** A call that began then was answered at its first attempt. */
+  readonly home: SetConnection;
+  /** Counts a call as in flight. Returns false if the client is closed or has too many calls in flight. */
+  begin(): boolean;
+  end(): void;
+  /** Records a call that succeeded on its first attempt. */
   answered(method: 'next' | 'nextMany', startedMs: number): void;
-  /** The call goes on the long way after its first attempt failed. */
-  nextAfter(uid: bigint, startedMs: number, error: SeqError): Promise<bigint>;
-  nextManyAfter(uids: readonly bigint[], startedMs: number, items: readonly (Seq | SeqError)[]): Promise<(bigint | SeqError)[]>;
+  /** Continues a call on the slow path after its first attempt failed. */
+  retryNext(uid: bigint, startedMs: number, error: SeqError): Promise<bigint>;
+  retryNextMany(uids: readonly bigint[], startedMs: number, items: readonly (Seq | SeqError)[]): Promise<(bigint | SeqError)[]>;
 }
 
 /**
- * Calls as nearly all of them are: no options, a uid of the home set, an owner in the table, an answer at the first attempt. Such a call is
- * a promise and one object, with no timer and no scope of its own. Whatever is otherwise takes the long way, which knows all the rules;
- * so does what fails here.
+ * Handles the common case: a call without options, for a uid of the home set whose owner is known. Such a call costs
+ * one promise and one object, and needs no timer or CallScope. All other calls take the slow path, as do calls whose
+ * first attempt fails.
  */
-export class FastWay {
-  readonly #host: FastHost;
+export class FastPath {
+  readonly #host: FastPathHost;
+  /** The streams to the AllocSvrs of `#table`, in the table's order. */
+  #streams: OperationStream[] = [];
+  #table: RoutingTable | undefined;
 
-  constructor(host: FastHost) {
+  constructor(host: FastPathHost) {
     this.#host = host;
   }
 
-  /** Undefined: not this way. */
+  /** Returns `undefined` if the call must take the slow path. */
   next(uid: unknown): Promise<bigint> | undefined {
     const high = highHalfOf(uid);
     if (high < 0) return undefined;
     const low = lowHalfOf(uid);
-    const { home } = this.#host;
-    const lane = home.laneAt(low, high);
-    if (lane === undefined || !this.#host.begin(home)) return undefined;
-    return new Promise((resolve, reject) => lane.send(new OneFast(low, high, { host: this.#host, startedMs: lane.turnMs(), resolve, reject })));
+    const stream = this.#streamFor(low, high);
+    if (stream === undefined || !this.#host.begin()) return undefined;
+    return new Promise((resolve, reject) => stream.send(new FastCall(low, high, { host: this.#host, startedMs: stream.turnMs(), resolve, reject })));
   }
 
-  /** As next(): one number for each. */
+  /** Returns `undefined` if any of the uids needs the slow path. */
   nextMany(uids: readonly unknown[]): Promise<(bigint | SeqError)[]> | undefined {
     if (!Array.isArray(uids) || uids.length === 0 || uids.length > NEXT_MANY_UIDS_MAX) return undefined;
-    const { home } = this.#host;
     const words = new Uint32Array(uids.length * 2);
-    let first: Lane | undefined;
-    let byLane: Map<Lane, number[]> | undefined;
+    let first: OperationStream | undefined;
+    let indexesByStream: Map<OperationStream, number[]> | undefined;
     for (let index = 0; index < uids.length; index++) {
       const uid: unknown = uids[index];
       const high = highHalfOf(uid);
       if (high < 0) return undefined;
       const low = lowHalfOf(uid);
-      const lane = home.laneAt(low, high);
-      if (lane === undefined) return undefined;
+      const stream = this.#streamFor(low, high);
+      if (stream === undefined) return undefined;
       words[index * 2] = low;
       words[index * 2 + 1] = high;
-      first ??= lane;
-      if (lane !== first) byLane ??= new Map([[first, Array.from({ length: index }, (_, at) => at)]]);
-      if (byLane !== undefined) pushTo(byLane, lane, index);
+      first ??= stream;
+      if (stream !== first) indexesByStream ??= new Map([[first, Array.from({ length: index }, (_, at) => at)]]);
+      if (indexesByStream !== undefined) pushTo(indexesByStream, stream, index);
     }
-    if (first === undefined || !this.#host.begin(home)) return undefined;
-    const lane = first;
+    if (first === undefined || !this.#host.begin()) return undefined;
+    const stream = first;
     return new Promise((resolve, reject) => {
-      const many = new ManyFast(words, { host: this.#host, startedMs: lane.turnMs(), resolve, reject });
-      if (byLane === undefined) lane.send(new Share(many, undefined));
-      else for (const [each, indexes] of byLane) each.send(new Share(many, indexes));
+      const batch = new FastBatch(words, { host: this.#host, startedMs: stream.turnMs(), resolve, reject });
+      if (indexesByStream === undefined) stream.send(new BatchPart(batch, undefined));
+      else for (const [each, indexes] of indexesByStream) each.send(new BatchPart(batch, indexes));
     });
+  }
+
+  /** Returns the stream to the uid's owner, or `undefined` if the home set has no known owner for it. */
+  #streamFor(low: number, high: number): OperationStream | undefined {
+    const { cache, attempts } = this.#host.home;
+    const { table } = cache;
+    const alloc = cache.allocAt(low, high);
+    if (alloc < 0 || table === undefined) return undefined;
+    if (table !== this.#table) {
+      this.#table = table;
+      this.#streams = table.allocs.map(({ address }) => attempts.streamTo(address, false));
+    }
+    return this.#streams[alloc];
   }
 }
 
 interface Call<Value> {
-  readonly host: FastHost;
+  readonly host: FastPathHost;
   readonly startedMs: number;
   readonly resolve: (value: Value) => void;
   readonly reject: (error: unknown) => void;
 }
 
-class OneFast implements Ops {
+class FastCall implements Ops {
   readonly size = 1;
-  readonly isOver = false;
+  readonly isDone = false;
   readonly deadlineMs: number;
   readonly #low: number;
   readonly #high: number;
-  readonly #host: FastHost;
+  readonly #host: FastPathHost;
   readonly #resolve: (seq: bigint) => void;
   readonly #reject: (error: unknown) => void;
 
@@ -117,78 +132,78 @@ class OneFast implements Ops {
   }
 
   sent(): void {
-    // An attempt that fails here says itself whether it was sent.
+    // Nothing to record, because the error of a failed attempt shows whether it was sent.
   }
 
   answered(_index: number, low: number, high: number): void {
     const host = this.#host;
-    host.end(host.home);
+    host.end();
     host.answered('next', this.deadlineMs - host.timeoutMs);
-    this.#resolve(bigOf(low, high));
+    this.#resolve(toBigInt(low, high));
   }
 
   failed(_index: number, error: SeqError): void {
     const host = this.#host;
-    host.end(host.home);
-    host.nextAfter(bigOf(this.#low, this.#high), this.deadlineMs - host.timeoutMs, error).then(this.#resolve, this.#reject);
+    host.end();
+    host.retryNext(toBigInt(this.#low, this.#high), this.deadlineMs - host.timeoutMs, error).then(this.#resolve, this.#reject);
   }
 }
 
-/** A nextMany: settled when each of its shares is. */
-class ManyFast {
+/** Collects the results of a `nextMany` from all of its parts. */
+class FastBatch {
   readonly words: Uint32Array;
   readonly deadlineMs: number;
   readonly #call: Call<(bigint | SeqError)[]>;
   readonly #items: (Seq | SeqError)[] = [];
-  #leftCount: number;
+  #pendingCount: number;
   #failedCount = 0;
 
   constructor(words: Uint32Array, call: Call<(bigint | SeqError)[]>) {
     this.words = words;
     this.deadlineMs = call.startedMs + call.host.timeoutMs;
     this.#call = call;
-    this.#leftCount = words.length / 2;
+    this.#pendingCount = words.length / 2;
   }
 
   answered(index: number, low: number, high: number): void {
-    this.#items[index] = bigOf(low, high) as Seq;
-    if (--this.#leftCount === 0) this.#done();
+    this.#items[index] = toBigInt(low, high) as Seq;
+    if (--this.#pendingCount === 0) this.#done();
   }
 
   failed(index: number, error: SeqError): void {
     this.#items[index] = error;
     this.#failedCount += 1;
-    if (--this.#leftCount === 0) this.#done();
+    if (--this.#pendingCount === 0) this.#done();
   }
 
   #done(): void {
     const { host, startedMs, resolve, reject } = this.#call;
-    host.end(host.home);
+    host.end();
     if (this.#failedCount === 0) {
       host.answered('nextMany', startedMs);
       return resolve(this.#items);
     }
     const { words } = this;
-    const uids = Array.from({ length: words.length / 2 }, (_, index) => bigOf(words[index * 2] ?? 0, words[index * 2 + 1] ?? 0));
-    host.nextManyAfter(uids, startedMs, this.#items).then(resolve, reject);
+    const uids = Array.from({ length: words.length / 2 }, (_, index) => toBigInt(words[index * 2] ?? 0, words[index * 2 + 1] ?? 0));
+    host.retryNextMany(uids, startedMs, this.#items).then(resolve, reject);
   }
 }
 
-/** The part of a nextMany that goes to one AllocSvr; without indexes all of it. */
-class Share implements Ops {
+/** The part of a `nextMany` that is sent to one AllocSvr. Without `indexes` it covers the whole call. */
+class BatchPart implements Ops {
   readonly size: number;
-  readonly isOver = false;
+  readonly isDone = false;
   readonly deadlineMs: number;
-  readonly #many: ManyFast;
+  readonly #batch: FastBatch;
   readonly #words: Uint32Array;
   readonly #indexes: readonly number[] | undefined;
 
-  constructor(many: ManyFast, indexes: readonly number[] | undefined) {
-    this.#many = many;
-    this.#words = many.words;
-    this.deadlineMs = many.deadlineMs;
+  constructor(batch: FastBatch, indexes: readonly number[] | undefined) {
+    this.#batch = batch;
+    this.#words = batch.words;
+    this.deadlineMs = batch.deadlineMs;
     this.#indexes = indexes;
-    this.size = indexes?.length ?? many.words.length / 2;
+    this.size = indexes?.length ?? batch.words.length / 2;
   }
 
   uidLow(index: number): number {
@@ -204,15 +219,15 @@ class Share implements Ops {
   }
 
   sent(): void {
-    // As for one.
+    // Nothing to record, because the error of a failed attempt shows whether it was sent.
   }
 
   answered(index: number, low: number, high: number): void {
-    this.#many.answered(this.#at(index), low, high);
+    this.#batch.answered(this.#at(index), low, high);
   }
 
   failed(index: number, error: SeqError): void {
-    this.#many.failed(this.#at(index), error);
+    this.#batch.failed(this.#at(index), error);
   }
 
   #at(index: number): number {
@@ -220,7 +235,7 @@ class Share implements Ops {
   }
 }
 
-/** -1: not a uid of the plain kind, and parseUid() has the word. */
+/** Returns the upper 32 bits of a uid, or -1 if the value needs the full validation of parseUid(). */
 function highHalfOf(uid: unknown): number {
   if (typeof uid === 'number') return Number.isSafeInteger(uid) && uid >= 0 ? Math.floor(uid / TWO_32) : -1;
   if (typeof uid === 'bigint') return uid >= 0n && uid <= UID_MAX ? highOf(uid) : -1;
@@ -228,13 +243,7 @@ function highHalfOf(uid: unknown): number {
   return -1;
 }
 
-/** Of what highHalfOf() took. */
+/** Returns the lower 32 bits of a uid that highHalfOf() has accepted. */
 function lowHalfOf(uid: unknown): number {
   return typeof uid === 'bigint' ? lowOf(uid) : Number(uid) % TWO_32;
-}
-
-function pushTo(byLane: Map<Lane, number[]>, lane: Lane, index: number): void {
-  const indexes = byLane.get(lane);
-  if (indexes === undefined) byLane.set(lane, [index]);
-  else indexes.push(index);
 }

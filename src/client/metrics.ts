@@ -1,40 +1,38 @@
 import type { ErrorCode, SeqError } from '../base/errors.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
-import type { Version } from '../model/version.js';
-import type { MonotonicityViolation } from './order-checker.js';
 
 export type CallMethod = 'next' | 'nextRange' | 'nextMany' | 'current' | 'advance';
 const METHODS: readonly CallMethod[] = ['next', 'nextRange', 'nextMany', 'current', 'advance'];
-/** The first bound: 50 us. Each of the others is twice the one before. */
+/** The upper bound of the first bucket (50 us). Each further bound doubles. */
 const FIRST_BUCKET_MS = (DURATION_BUCKETS[0] ?? 0) * 1000;
 
-/** What a client has done since it was made, as plain numbers: counts only grow. */
+/** A client's metrics since its creation. Counters never decrease. */
 export interface SeqClientMetrics {
-  /** Calls that have returned, by method and by what came of them: OK, or the code of their error. What is 0 is left out, but for OK. */
+  /** Completed calls by method and result (OK or an error code). Error codes with a count of 0 are omitted. */
   readonly requests: readonly { readonly method: CallMethod; readonly code: 'OK' | ErrorCode; readonly count: number }[];
-  /** How many of them took at most `le` seconds, waits and retries included; Infinity: all. */
+  /** A cumulative histogram of calls that took at most `le` seconds, including retries. The last `le` is Infinity. */
   readonly durations: readonly { readonly method: CallMethod; readonly le: number; readonly count: number }[];
-  /** The sum of what they took, in seconds. */
+  /** The total duration of completed calls. */
   readonly durationSums: readonly { readonly method: CallMethod; readonly seconds: number }[];
-  /** Attempts that were followed by another one of the same call, by the code that they failed with; NOT_OWNER: the section had moved. */
+  /** Retried attempts by error code. NOT_OWNER means that the section had moved. */
   readonly retries: readonly { readonly reason: ErrorCode; readonly count: number }[];
-  /** How often a routing table was fetched; those that ride on answers are not counted. */
+  /** Routing table fetches, excluding tables that were piggybacked on replies. */
   readonly routeRefreshes: number;
-  /** The nodes of the routing table, and whether each answered when it was last asked. */
+  /** The nodes in the routing table, and whether each responded to its last request. */
   readonly endpoints: readonly { readonly address: string; readonly isUp: boolean }[];
   /** Calls that have not returned yet. */
   readonly inFlight: number;
-  /** Numbers that broke the order, in the sample of uids that is watched (`auditedUids`). Anything but 0 is a fault: see the event `monotonicityViolation`. */
+  /** Out-of-order numbers among the sampled uids (`auditedUids`). Must be 0; see the event `monotonicityViolation`. */
   readonly monotonicityViolations: number;
 }
 
-/** Counts what becomes of the calls of one client. Counting a call makes nothing new. */
-export class ClientFigures {
+/** Collects the metrics of one client. Recording a call allocates no memory. */
+export class ClientStats {
   readonly #methods = new Map(METHODS.map((method) => [method, new CallCounts()]));
-  /** Nearly all calls are of this one. */
+  /** Cached because nearly all calls are `next`. */
   readonly #next = this.of('next');
   readonly #retryCounts = new Map<ErrorCode, number>();
-  /** When the reply came whose answers are being given out: read once for all of them. */
+  /** When the current reply arrived. The clock is read once for all answers in a reply. */
   replyAtMs = 0;
   violationCount = 0;
 
@@ -44,13 +42,13 @@ export class ClientFigures {
     return counts;
   }
 
-  /** By the reply that came last. */
+  /** Records a call that the current reply completed. */
   answered(method: 'next' | 'nextMany', startedMs: number): void {
     const counts = method === 'next' ? this.#next : this.of(method);
     counts.answered(this.replyAtMs - startedMs);
   }
 
-  /** An attempt failed so, and another one follows. */
+  /** Records a failed attempt that will be retried. */
   retried({ code }: SeqError): void {
     this.#retryCounts.set(code, (this.#retryCounts.get(code) ?? 0) + 1);
   }
@@ -67,7 +65,7 @@ export class ClientFigures {
   }
 }
 
-/** The calls of one method that have returned. */
+/** The completed calls of one method. */
 class CallCounts {
   readonly #errorCounts = new Map<ErrorCode, number>();
   readonly #durationCounts = new Float64Array(DURATION_BUCKETS.length + 1);
@@ -76,12 +74,12 @@ class CallCounts {
 
   answered(tookMs: number): void {
     this.#answeredCount += 1;
-    this.#took(tookMs);
+    this.#observe(tookMs);
   }
 
   failed(code: ErrorCode, tookMs: number): void {
     this.#errorCounts.set(code, (this.#errorCounts.get(code) ?? 0) + 1);
-    this.#took(tookMs);
+    this.#observe(tookMs);
   }
 
   codes(): readonly (readonly ['OK' | ErrorCode, number])[] {
@@ -93,49 +91,36 @@ class CallCounts {
     return Array.from(this.#durationCounts, (own, bucket) => ({ le: DURATION_BUCKETS[bucket] ?? Number.POSITIVE_INFINITY, count: (count += own) }));
   }
 
-  #took(tookMs: number): void {
+  #observe(tookMs: number): void {
     this.sumMs += tookMs;
-    // clz32 finds the doubling without a loop and without a logarithm.
+    // clz32 finds the power of two without a loop or a logarithm.
     const bucket = tookMs <= FIRST_BUCKET_MS ? 0 : 32 - Math.clz32(Math.ceil(tookMs / FIRST_BUCKET_MS) - 1);
-    const place = Math.min(bucket, DURATION_BUCKETS.length);
-    this.#durationCounts[place] = (this.#durationCounts[place] ?? 0) + 1;
+    const index = Math.min(bucket, DURATION_BUCKETS.length);
+    this.#durationCounts[index] = (this.#durationCounts[index] ?? 0) + 1;
   }
 }
 
-/** What a client tells about itself. */
-export interface SeqClientEvents {
-  /** A newer routing table is in use. */
-  readonly route: { readonly version: Version; readonly previous: Version };
-  /** A node stopped answering (`failing`, with the error), or answers again (`answering`). Told once for each change. */
-  readonly endpoint: { readonly address: string; readonly state: 'answering' | 'failing'; readonly error: SeqError | undefined };
-  /**
-   * A number broke the order that is promised: log it whole, and read the runbook of the alert SeqsvrMonotonicityViolation. Looked for in a
-   * sample of uids, `auditedUids`.
-   */
-  readonly monotonicityViolation: MonotonicityViolation;
-  /** The client was closed. Told once. */
-  readonly closed: { readonly callsCutCount: number };
-}
+/** Counts calls in flight, up to a limit. */
+export class InFlightCounter {
+  readonly #limit: number;
+  #count = 0;
 
-export type SeqClientEventName = keyof SeqClientEvents;
-
-/** A minimal typed emitter. Handlers run after the step that emitted, so that one that throws cannot break the client. */
-export class Emitter<Events> {
-  readonly #handlers = new Map<keyof Events, Set<(event: never) => void>>();
-
-  /** Calls `handle` for each event of that name until the returned function is called. */
-  on<Name extends keyof Events>(name: Name, handle: (event: Events[Name]) => void): () => void {
-    const handlers = this.#handlers.get(name) ?? new Set();
-    this.#handlers.set(name, handlers);
-    // A wrapper of its own, so that one function may listen twice and stop once.
-    const listener = (event: Events[Name]): void => handle(event);
-    handlers.add(listener);
-    return () => void handlers.delete(listener);
+  constructor(limit: number) {
+    this.#limit = limit;
   }
 
-  emit<Name extends keyof Events>(name: Name, event: Events[Name]): void {
-    for (const handle of this.#handlers.get(name) ?? []) {
-      queueMicrotask(() => (handle as (event: Events[Name]) => void)(event));
-    }
+  get count(): number {
+    return this.#count;
+  }
+
+  /** Counts a call, or returns false if the limit is reached. */
+  tryAcquire(): boolean {
+    if (this.#count >= this.#limit) return false;
+    this.#count += 1;
+    return true;
+  }
+
+  release(): void {
+    this.#count -= 1;
   }
 }

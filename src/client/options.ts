@@ -4,56 +4,56 @@ import { type Random, systemRandom } from '../base/random.js';
 import { splitAddress } from '../model/address.js';
 import { parseFloor, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
-import { dialWire, grpcWire, type Wire } from '../rpc/transport.js';
+import { clientTransport, grpcTransport, type Transport } from '../rpc/transport.js';
 
 export interface RetryOptions {
-  /** How often one call tries before it gives up, the first time included; in [1, 1000]. A followed redirect belongs to its try. Default 32. */
+  /** Maximum attempts per call, including the first and excluding redirects; in [1, 1000]. Default 32. */
   readonly maxAttempts?: number;
-  /** Ceiling of the first wait, in ms, in [1, 60000]; doubles with each wait (full jitter). Default 10. */
+  /** Upper bound of the first backoff, in [1, 60000]. It doubles with each retry (full jitter). Default 10. */
   readonly baseMs?: number;
-  /** Ceiling of every wait, in ms, in [baseMs, 60000]. Default 500. */
+  /** Upper bound of any backoff, in [baseMs, 60000]. Default 500. */
   readonly maxMs?: number;
 }
 
 export interface ClientTls {
-  /** The roots that it believes the servers by. */
+  /** The CA certificates used to verify servers. */
   readonly ca: string;
-  /** The client's own certificate, and those between it and its root; with its `key`. Its URI, `seqsvr://ROLE/NAME`, says who calls. */
+  /** The client's certificate chain; requires `key`. Its URI, `seqsvr://ROLE/NAME`, identifies the caller. */
   readonly cert?: string;
   readonly key?: string;
 }
 
 export interface SeqClientOptions {
-  /** Some nodes of the cluster, `host:port` each, 1 to 64: AllocSvrs or StoreSvrs. One that lives is enough. */
+  /** The addresses (`host:port`) of 1 to 64 AllocSvrs or StoreSvrs. One reachable node is enough. */
   readonly endpoints: readonly string[];
   /**
-   * The cluster that is meant, 32 hex digits, as `seqctl cluster info` shows it: a node of another one counts as one that does not answer. Default: the
-   * cluster that answers first.
+   * The expected cluster id: 32 hex digits, as shown by `seqctl cluster info`. Nodes of other clusters are treated as
+   * unreachable. Default: the first cluster that responds.
    */
   readonly cluster?: string;
-  /** Budget of a whole call in ms, routing, waiting and every retry included; in [1, 600000]. Default 5000. */
+  /** The timeout of a whole call, including routing, backoff and retries; in [1, 600000]. Default 5000. */
   readonly timeoutMs?: number;
   readonly retry?: RetryOptions;
   /**
-   * Ownership is confirmed by a quorum of StoreSvrs after each request came, so that order holds whatever clocks do. Costs a round trip
-   * from the AllocSvr to the StoreSvrs, shared by the calls that wait. Default false.
+   * Makes a quorum of StoreSvrs confirm ownership after each request arrives, so that ordering does not depend on
+   * clocks. Costs a round trip from the AllocSvr to the StoreSvrs, which concurrent calls share. Default false.
    */
   readonly strict?: boolean;
-  /** Certificates, as PEM text. Default: plain connections. */
+  /** Certificates as PEM text. Default: plaintext connections. */
   readonly tls?: ClientTls;
-  /** Who calls, in place of a certificate of its own. Needs `tls`: a token is not sent in the open. */
+  /** A bearer token that identifies the caller instead of a client certificate. Requires `tls`. */
   readonly token?: string;
   /**
-   * How many uids, chosen by their hash, are watched for numbers that break the order (event `monotonicityViolation`); in [0, 65536], 0: none.
-   * Each takes about 300 bytes. Default 256.
+   * How many uids, sampled by hash, are checked for out-of-order numbers (event `monotonicityViolation`); in [0,
+   * 65536]. Each takes about 300 bytes, and 0 disables the check. Default 256.
    */
   readonly auditedUids?: number;
-  /** For tests. Default: the clock of this machine. */
+  /** For tests. Default: the system clock. */
   readonly clock?: Clock;
   /** For tests. Default: Math.random. */
   readonly random?: Random;
   /** For tests. Default: gRPC. */
-  readonly wire?: Wire;
+  readonly wire?: Transport;
 }
 
 export interface CallOptions {
@@ -67,16 +67,16 @@ export interface CallOptions {
 
 export interface UidCallOptions extends CallOptions {
   /**
-   * The highest number that the caller has seen for the uid, such as one that it stored: the answer is above it (`current`: not below), or the
-   * call fails. Default: what this client has seen itself, which counts in any case.
+   * The highest number that the caller has seen for the uid, for example in its database. The call either returns a
+   * larger number (for `current`, at least this one) or fails. Numbers that this client remembers always apply too.
    */
   readonly floor?: bigint;
 }
 
-/** SeqClientOptions, checked and complete. */
+/** SeqClientOptions after validation, with defaults filled in. */
 export interface ClientConfig {
   readonly endpoints: readonly string[];
-  /** Undefined: the one that answers first. */
+  /** `undefined` accepts the first cluster that responds. */
   readonly cluster: string | undefined;
   readonly timeoutMs: number;
   readonly retry: Required<RetryOptions>;
@@ -84,22 +84,21 @@ export interface ClientConfig {
   readonly auditedUids: number;
   readonly clock: Clock;
   readonly random: Random;
-  readonly wire: Wire;
-  /** What it shows and believes. Undefined: it speaks plain. */
+  readonly wire: Transport;
+  /** The client's certificate and trusted CAs; `undefined` without TLS. */
   readonly identity: TlsIdentity | undefined;
 }
 
-/** Calls of one client that have not returned yet; more are refused, for a caller this far ahead helps nobody. */
+/** The maximum number of calls in flight per client. Further calls are rejected. */
 export const CALLS_IN_FLIGHT_MAX = 40_000;
-/** The same for calls to one set: one that is down must leave room for the others. */
+/** The maximum number of calls in flight per set, so that an unavailable set leaves capacity for the others. */
 export const SET_CALLS_IN_FLIGHT_MAX = 20_000;
-/** How many uids one nextMany may name; it is cut into requests of at most `UIDS_PER_REQUEST_MAX`. */
+/** The maximum number of uids in one `nextMany`, which is split into requests of at most `UIDS_PER_REQUEST_MAX`. */
 export const NEXT_MANY_UIDS_MAX = 1_000_000;
 
 const ENDPOINTS_MAX = 64;
 const TIMEOUT_MAX_MS = 600_000;
-/** Uids that are watched unless the application says otherwise. */
-const AUDITED_UIDS = 256;
+const AUDITED_UIDS_DEFAULT = 256;
 export const AUDITED_UIDS_MAX = 65_536;
 const CLIENT_KEYS: ReadonlySet<string> = new Set([
   'endpoints',
@@ -118,19 +117,19 @@ const TLS_KEYS: ReadonlySet<string> = new Set(['ca', 'cert', 'key']);
 const RETRY_KEYS: ReadonlySet<string> = new Set(['maxAttempts', 'baseMs', 'maxMs']);
 const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']);
 
-/** Fills in the defaults. Throws INVALID_ARGUMENT, with the value and the rule, for anything that is not as documented. */
+/** Validates the options and fills in defaults. Throws INVALID_ARGUMENT with the offending value and the rule. */
 export function parseClientOptions(options: SeqClientOptions): ClientConfig {
   checkObject(options, 'options', CLIENT_KEYS);
   return {
     endpoints: parseEndpoints(options.endpoints),
     cluster: parseCluster(options.cluster),
-    timeoutMs: parseWhole(options.timeoutMs ?? 5_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
+    timeoutMs: parseInteger(options.timeoutMs ?? 5_000, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
     retry: parseRetry(options.retry ?? {}),
-    strict: parseFlag(options.strict ?? false, 'strict'),
-    auditedUids: parseWhole(options.auditedUids ?? AUDITED_UIDS, { what: 'auditedUids', min: 0, max: AUDITED_UIDS_MAX }),
+    strict: parseBoolean(options.strict ?? false, 'strict'),
+    auditedUids: parseInteger(options.auditedUids ?? AUDITED_UIDS_DEFAULT, { what: 'auditedUids', min: 0, max: AUDITED_UIDS_MAX }),
     clock: options.clock ?? systemClock,
     random: options.random ?? systemRandom,
-    ...(options.wire === undefined ? parseWire(options) : { wire: options.wire, identity: undefined }),
+    ...(options.wire === undefined ? parseTransport(options) : { wire: options.wire, identity: undefined }),
   };
 }
 
@@ -144,13 +143,13 @@ export function parseCallOptions(
   const { signal, timeoutMs, strict } = options;
   if (signal !== undefined && !(signal instanceof AbortSignal)) throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
   return {
-    timeoutMs: parseWhole(timeoutMs ?? defaults.timeoutMs, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
+    timeoutMs: parseInteger(timeoutMs ?? defaults.timeoutMs, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
     signal,
-    strict: parseFlag(strict ?? defaults.strict, 'strict'),
+    strict: parseBoolean(strict ?? defaults.strict, 'strict'),
   };
 }
 
-/** The floor of a call, 0: none, and its other options. Throws INVALID_ARGUMENT unless it is a number that a counter can have reached. */
+/** Separates the floor (0 if absent) from the other options. Throws INVALID_ARGUMENT if it is out of range. */
 export function takeFloor(options: UidCallOptions | undefined): { readonly floor: bigint; readonly others: CallOptions | undefined } {
   if (typeof options !== 'object' || options === null || !('floor' in options)) return { floor: 0n, others: options };
   const { floor = 0n, ...others } = options;
@@ -158,7 +157,7 @@ export function takeFloor(options: UidCallOptions | undefined): { readonly floor
   return { floor: parseFloor(floor), others };
 }
 
-/** Throws INVALID_ARGUMENT unless it is an array of at most NEXT_MANY_UIDS_MAX uids, each one well-formed. */
+/** Throws INVALID_ARGUMENT unless `values` is an array of at most NEXT_MANY_UIDS_MAX valid uids. */
 export function parseUids(values: readonly unknown[]): Uid[] {
   if (!Array.isArray(values)) throw invalid(`uids must be an array, got ${show(values)}`);
   if (values.length > NEXT_MANY_UIDS_MAX) throw invalid(`nextMany takes at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
@@ -167,7 +166,7 @@ export function parseUids(values: readonly unknown[]): Uid[] {
 
 function parseCluster(cluster: unknown): string | undefined {
   if (cluster === undefined) return undefined;
-  // Tools that make UUIDs write capitals, or dashes in between.
+  // Accept the upper case and the dashes that UUID tools produce.
   const id = typeof cluster === 'string' ? cluster.replaceAll('-', '').toLowerCase() : '';
   if (!/^[0-9a-f]{32}$/.test(id)) throw invalid(`cluster must be 32 hex digits, got ${show(cluster)}`);
   return id;
@@ -186,9 +185,9 @@ function parseEndpoints(endpoints: unknown): string[] {
   return [...new Set(endpoints as string[])];
 }
 
-/** Throws INVALID_ARGUMENT as parseClientOptions does, and for a client that speaks plain. */
+/** Throws INVALID_ARGUMENT if the certificates are invalid or the client does not use TLS. */
 export function replaceTls({ identity }: ClientConfig, tls: ClientTls): void {
-  if (identity === undefined) throw invalid('this client speaks plain: it was made without tls');
+  if (identity === undefined) throw invalid('cannot replace certificates: this client was created without tls');
   checkTls(tls);
   identity.replace(tls);
 }
@@ -200,43 +199,43 @@ function checkTls(tls: ClientTls): void {
   }
 }
 
-function parseWire({ tls, token }: SeqClientOptions): Pick<ClientConfig, 'wire' | 'identity'> {
+function parseTransport({ tls, token }: SeqClientOptions): Pick<ClientConfig, 'wire' | 'identity'> {
   if (token !== undefined && (typeof token !== 'string' || !/^[A-Za-z0-9._~+/-]{1,256}=*$/.test(token))) {
-    // Not shown: a token that is nearly right belongs in no log.
+    // The message omits the value, because even a malformed token must not reach a log.
     throw invalid('token must be 1 to 256 of [A-Za-z0-9._~+/-], and may end with =');
   }
   if (tls === undefined) {
-    if (token !== undefined) throw invalid('token needs tls: it is not sent in the open');
-    return { wire: grpcWire, identity: undefined };
+    if (token !== undefined) throw invalid('token needs tls: it is never sent in plaintext');
+    return { wire: grpcTransport, identity: undefined };
   }
   checkTls(tls);
   const identity = new TlsIdentity(tls);
-  return { wire: dialWire({ security: { identity, token } }), identity };
+  return { wire: clientTransport({ security: { identity, token } }), identity };
 }
 
 function parseRetry(retry: RetryOptions): Required<RetryOptions> {
   checkObject(retry, 'retry', RETRY_KEYS);
-  const baseMs = parseWhole(retry.baseMs ?? 10, { what: 'retry.baseMs', min: 1, max: 60_000 });
+  const baseMs = parseInteger(retry.baseMs ?? 10, { what: 'retry.baseMs', min: 1, max: 60_000 });
   return {
-    maxAttempts: parseWhole(retry.maxAttempts ?? 32, { what: 'retry.maxAttempts', min: 1, max: 1_000 }),
+    maxAttempts: parseInteger(retry.maxAttempts ?? 32, { what: 'retry.maxAttempts', min: 1, max: 1_000 }),
     baseMs,
-    maxMs: parseWhole(retry.maxMs ?? Math.max(500, baseMs), { what: 'retry.maxMs', min: baseMs, max: 60_000 }),
+    maxMs: parseInteger(retry.maxMs ?? Math.max(500, baseMs), { what: 'retry.maxMs', min: baseMs, max: 60_000 }),
   };
 }
 
-function parseFlag(value: unknown, what: string): boolean {
+function parseBoolean(value: unknown, what: string): boolean {
   if (typeof value !== 'boolean') throw invalid(`${what} must be true or false, got ${show(value)}`);
   return value;
 }
 
-function parseWhole(value: unknown, rule: { readonly what: string; readonly min: number; readonly max: number }): number {
+function parseInteger(value: unknown, rule: { readonly what: string; readonly min: number; readonly max: number }): number {
   if (typeof value !== 'number' || !Number.isInteger(value) || value < rule.min || value > rule.max) {
     throw invalid(`${rule.what} must be a whole number in [${rule.min}, ${rule.max}], got ${show(value)}`);
   }
   return value;
 }
 
-/** A misspelt option that was silently ignored would be a timeout that nobody set. */
+/** Rejects unknown keys, so that a misspelt option is not silently ignored. */
 function checkObject(value: unknown, what: string, keys: ReadonlySet<string>): void {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalid(`${what} must be an object, got ${show(value)}`);
   for (const key of Object.keys(value)) {

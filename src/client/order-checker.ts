@@ -1,13 +1,12 @@
-import { bigOf, isAbove } from '../base/uint64.js';
-import { spreadOf } from './routing/watermarks.js';
+import { toBigInt, isAbove } from '../base/uint64.js';
 import type { Answer } from './transport/frame.js';
 
-/** Calls for other uids after which a watched one that is not called any more gives its place away. */
-export const STRANGERS_MAX = 10_000;
+/** A sampled uid is evicted after this many consecutive answers for other uids in its bucket. */
+export const EVICT_AFTER_MISSES = 10_000;
 
-/** A number and who gave it. */
+/** A number and the AllocSvr that allocated it. */
 export interface Given {
-  /** The first of them, when the call asked for several. */
+  /** The first number if the call requested a range. */
   readonly seq: bigint;
   readonly epoch: number;
   /** `host:port` of the AllocSvr. */
@@ -15,8 +14,8 @@ export interface Given {
 }
 
 /**
- * What must never be: a number at or below one whose call had returned before its own call began, or a number for two calls. Both with
- * who gave them, for the log.
+ * A broken guarantee: either two calls received the same number, or a call received a number that is not above one
+ * returned before the call began. Identifies both allocations for logging.
  */
 export interface MonotonicityViolation extends Given {
   readonly uid: bigint;
@@ -24,79 +23,80 @@ export interface MonotonicityViolation extends Given {
 }
 
 /**
- * Watches the promise from where it is felt: every number handed out for a uid is greater than every number for that uid whose call had
- * returned before this call began. It looks at a bounded sample of uids, chosen by their hash: each has one place, and whoever has it keeps it while it
- * is called. Floors protect the uids that were called lately, and a server refuses what is below them; this sees what nobody refused.
+ * Checks the ordering guarantee on the client: a uid's number must exceed every number returned for that uid before the
+ * call began. Floors let servers reject stale numbers for recently used uids; this class detects what they miss.
+ *
+ * Only a bounded sample is checked. Each uid hashes to one bucket, and the occupant keeps it while it is in use.
  */
-export class Auditor {
+export class OrderChecker {
   readonly #uidCount: number;
-  /** By place: the uid that has it, low and high half. Apart from the rest, for nearly every answer is of another uid and reads no more. */
+  /** The uid in each bucket, as two 32-bit halves. Stored separately because most answers miss and read nothing else. */
   readonly #uids: Uint32Array;
-  /** By place: calls of others since it was called last. */
-  readonly #strangerCounts: Uint32Array;
-  readonly #watched: (Watched | undefined)[];
+  /** For each bucket, the number of answers for other uids since the last hit. */
+  readonly #missCounts: Uint32Array;
+  readonly #samples: (SampledUid | undefined)[];
   readonly #onViolation: (violation: MonotonicityViolation) => void;
   #returnCount = 0;
 
-  /** `uidCount`: 1 to AUDITED_UIDS_MAX. */
+  /** `uidCount` is in [1, AUDITED_UIDS_MAX]. */
   constructor({ uidCount, onViolation }: { readonly uidCount: number; readonly onViolation: (violation: MonotonicityViolation) => void }) {
     this.#uidCount = uidCount;
     this.#uids = new Uint32Array(uidCount * 2);
-    this.#strangerCounts = new Uint32Array(uidCount);
-    this.#watched = Array.from({ length: uidCount }, () => undefined);
+    this.#missCounts = new Uint32Array(uidCount);
+    this.#samples = Array.from({ length: uidCount }, () => undefined);
     this.#onViolation = onViolation;
   }
 
-  /** How many numbers of watched uids have returned so far. A frame notes it when it leaves: what returned by then, returned before its calls began. */
+  /** The number of answers returned for sampled uids. A frame records it when it is sent, as a logical timestamp. */
   get returnCount(): number {
     return this.#returnCount;
   }
 
-  /** An answer that hands numbers out, and whether its caller gets it: one that is not believed was handed out all the same. */
-  saw(answer: Answer, endpoint: string, isBelieved: boolean): void {
+  /** Checks an allocation. A rejected answer is checked too, because its numbers were allocated all the same. */
+  check(answer: Answer, endpoint: string, isAccepted: boolean): void {
     const { uidLow, uidHigh } = answer;
-    const place = ((spreadOf(uidLow, uidHigh) >>> 16) * this.#uidCount) >>> 16;
-    let watched = this.#watched[place];
-    if (watched === undefined || this.#uids[place * 2] !== uidLow || this.#uids[place * 2 + 1] !== uidHigh) {
-      const strangerCount = (this.#strangerCounts[place] ?? 0) + 1;
-      this.#strangerCounts[place] = strangerCount;
-      if (watched !== undefined && strangerCount <= STRANGERS_MAX) return;
-      this.#uids[place * 2] = uidLow;
-      this.#uids[place * 2 + 1] = uidHigh;
-      watched = new Watched();
-      this.#watched[place] = watched;
+    const bucket = ((hashUid(uidLow, uidHigh) >>> 16) * this.#uidCount) >>> 16;
+    let sample = this.#samples[bucket];
+    if (sample === undefined || this.#uids[bucket * 2] !== uidLow || this.#uids[bucket * 2 + 1] !== uidHigh) {
+      const missCount = (this.#missCounts[bucket] ?? 0) + 1;
+      this.#missCounts[bucket] = missCount;
+      if (sample !== undefined && missCount <= EVICT_AFTER_MISSES) return;
+      this.#uids[bucket * 2] = uidLow;
+      this.#uids[bucket * 2 + 1] = uidHigh;
+      sample = new SampledUid();
+      this.#samples[bucket] = sample;
     }
-    this.#strangerCounts[place] = 0;
-    const wrong = watched.wrongBy(answer);
-    if (wrong !== undefined) this.#onViolation({ uid: bigOf(uidLow, uidHigh), ...givenBy(answer, endpoint), earlier: wrong.given });
-    if (isBelieved) watched.returned(answer, endpoint, ++this.#returnCount);
+    this.#missCounts[bucket] = 0;
+    const conflict = sample.findConflict(answer);
+    if (conflict !== undefined) this.#onViolation({ uid: toBigInt(uidLow, uidHigh), ...givenBy(answer, endpoint), earlier: conflict.given });
+    if (isAccepted) sample.record(answer, endpoint, ++this.#returnCount);
   }
 }
 
-/** The two highest answers of a uid: with several calls under way, the highest alone is often too young to tell. */
-class Watched {
-  #highest = new Returned();
-  #second = new Returned();
+/** The two highest answers for a uid. With concurrent calls, the highest is often too recent to prove a violation. */
+class SampledUid {
+  #highest = new ReturnedAnswer();
+  #second = new ReturnedAnswer();
 
-  /** The earlier answer that this one contradicts. */
-  wrongBy(answer: Answer): Returned | undefined {
+  /** Returns the earlier answer that this one contradicts, if any. */
+  findConflict(answer: Answer): ReturnedAnswer | undefined {
     if (this.#highest.contradicts(answer)) return this.#highest;
     return this.#second.contradicts(answer) ? this.#second : undefined;
   }
 
-  returned(answer: Answer, endpoint: string, place: number): void {
+  record(answer: Answer, endpoint: string, ordinal: number): void {
     if (!this.#highest.isBelow(answer)) return;
     const highest = this.#second;
     this.#second = this.#highest;
     this.#highest = highest;
-    highest.set(answer, endpoint, place);
+    highest.set(answer, endpoint, ordinal);
   }
 }
 
-/** An answer that went to its caller. */
-class Returned {
-  /** Among all that returned, from 1; 0: there is none. */
-  #place = 0;
+/** An answer that was returned to its caller. */
+class ReturnedAnswer {
+  /** The position in the order of return, starting at 1; 0 while unset. */
+  #ordinal = 0;
   #low = 0;
   #high = 0;
   #lastLow = 0;
@@ -105,11 +105,11 @@ class Returned {
   #endpoint = '';
 
   get given(): Given {
-    return { seq: bigOf(this.#low, this.#high), epoch: this.#epoch, endpoint: this.#endpoint };
+    return { seq: toBigInt(this.#low, this.#high), epoch: this.#epoch, endpoint: this.#endpoint };
   }
 
-  set(answer: Answer, endpoint: string, place: number): void {
-    this.#place = place;
+  set(answer: Answer, endpoint: string, ordinal: number): void {
+    this.#ordinal = ordinal;
     this.#low = answer.low;
     this.#high = answer.high;
     this.#lastLow = answer.lastLow;
@@ -122,14 +122,19 @@ class Returned {
     return isAbove(low, high, this.#lastLow, this.#lastHigh);
   }
 
-  /** Calls that overlap may come in any order; one number for two of them is wrong in every order. */
+  /** Concurrent calls may be answered in any order, but never with the same number. */
   contradicts(answer: Answer): boolean {
-    if (this.#place === 0 || this.isBelow(answer)) return false;
-    const hadReturned = this.#place <= answer.returnedBefore;
+    if (this.#ordinal === 0 || this.isBelow(answer)) return false;
+    const hadReturned = this.#ordinal <= answer.returnedBefore;
     return hadReturned || !isAbove(this.#low, this.#high, answer.lastLow, answer.lastHigh);
   }
 }
 
 function givenBy({ low, high, epoch }: Answer, endpoint: string): Given {
-  return { seq: bigOf(low, high), epoch, endpoint };
+  return { seq: toBigInt(low, high), epoch, endpoint };
+}
+
+/** Hashes a uid to 32 bits so that similar uids land far apart. The upper bits are the best mixed. */
+export function hashUid(uidLow: number, uidHigh: number): number {
+  return Math.imul(uidLow ^ Math.imul(uidHigh, 0x85eb_ca6b), 0x9e37_79b1);
 }

@@ -11,29 +11,33 @@ import { callerVersionFromWire, setMapToWire, tableToWire, versionToWire } from 
 import type * as common from '../rpc/gen/seqsvr/v1/common.js';
 import * as wire from '../rpc/gen/seqsvr/v1/seq.js';
 import { RANGE_COUNT_MAX, UIDS_PER_REQUEST_MAX } from '../rpc/limits.js';
-import { GrpcServer, Handlers } from '../rpc/server/server.js';
-import type { Service } from '../rpc/server/service.js';
+import { GrpcServer } from '../rpc/server/server.js';
+import { Handlers, type Service } from '../rpc/server/service.js';
 import { errorToDetail } from '../rpc/status.js';
 
 export type { SetEntry, SetMap } from '../model/sets.js';
 
+/** How a broken connection looks to a caller: gRPC's UNAVAILABLE without our trailer. */
+const BROKEN_CONNECTION = { code: 14, details: 'the reply was dropped by a MemorySeqServer' };
+
 export type MemorySeqMethod = 'next' | 'nextMany' | 'current' | 'advance' | 'getRoute';
 
-/** What goes wrong with one call. */
+/** A fault to inject into a call. */
 export type MemorySeqFault =
-  /** Refused with this error; nothing is handed out. */
+  /** Rejects the call with this error without allocating anything. */
   | { readonly type: 'error'; readonly code: ErrorCode; readonly redirect?: Redirect; readonly retryAfterMs?: number }
-  /** Served after this many ms. */
+  /** Serves the call after a delay. */
   | { readonly type: 'delay'; readonly delayMs: number }
-  /** Served, and the answer is lost: the caller sees a broken connection and cannot know. */
+  /** Serves the call but drops the reply. The caller sees a broken connection and cannot know the outcome. */
   | { readonly type: 'dropReply' };
 
 export interface MemorySeqInjection {
   readonly method: MemorySeqMethod;
   readonly fault: MemorySeqFault;
   /**
-   * How many calls it hits, the next ones of that method: of a client's stream, nextMany is a frame of several operations, next and current
-   * are operations. Default 1; Infinity: all. */
+   * How many of the next calls of the method are affected. On a client's stream, a frame of several operations counts
+   * as `nextMany`, and each operation as `next` or `current`. Default 1; Infinity affects all calls.
+   */
   readonly times?: number;
 }
 
@@ -41,14 +45,14 @@ export interface MemorySeqServerOptions {
   readonly faults?: readonly MemorySeqInjection[];
   /** First uid of the set. Default 0. */
   readonly firstUid?: bigint;
-  /** Last uid of the set, inclusive. Default 2^32-1, or as far as a set reaches from `firstUid`. */
+  /** Last uid of the set, inclusive. Default: `firstUid` + 2^32-1, capped at the largest uid. */
   readonly lastUid?: bigint;
   readonly clock?: Clock;
 }
 
 /**
- * A seqsvr for tests: the real gRPC services on a free port of 127.0.0.1, numbers from a Map, faults on demand.
- * It stores nothing and replicates nothing.
+ * An in-memory seqsvr for tests. It serves the real gRPC API on a free port of 127.0.0.1 and can inject faults.
+ * Nothing is persisted or replicated.
  *
  *   await using server = await MemorySeqServer.start();
  *   await using client = await SeqClient.connect({ endpoints: [server.address] });
@@ -59,7 +63,7 @@ export class MemorySeqServer {
   readonly #clock: Clock;
   readonly #lastSeqs = new Map<Uid, bigint>();
   readonly #callCounts: Record<MemorySeqMethod, number> = { next: 0, nextMany: 0, current: 0, advance: 0, getRoute: 0 };
-  readonly #cutDelayed = new Set<() => void>();
+  readonly #abortDelayed = new Set<() => void>();
   readonly #streams = new Set<OpsServerStream>();
   #faults: { readonly method: MemorySeqMethod; readonly fault: MemorySeqFault; times: number }[] = [];
   #server: GrpcServer | undefined;
@@ -72,7 +76,7 @@ export class MemorySeqServer {
     this.#table = { version: { generation: 1, value: 1 }, geometry, allocs: [], stores: [], runs: [] };
   }
 
-  /** Throws INVALID_ARGUMENT for a uid range that makes no sense. */
+  /** Throws INVALID_ARGUMENT if the uid range is invalid. */
   static async start(options: MemorySeqServerOptions = {}): Promise<MemorySeqServer> {
     const geometry = geometryOf(options);
     const clock = options.clock ?? systemClock;
@@ -90,47 +94,47 @@ export class MemorySeqServer {
     return this.#server?.address ?? '';
   }
 
-  /** Calls received so far, the ones that a fault hit included. */
+  /** Calls received so far, including those affected by a fault. */
   get callCounts(): Readonly<Record<MemorySeqMethod, number>> {
     return { ...this.#callCounts };
   }
 
-  /** The table that replies carry and GetRoute tells. */
+  /** The routing table that replies carry and GetRoute returns. */
   get table(): RoutingTable {
     return this.#table;
   }
 
-  /** Tells another table from now on, such as one that names another server. It must be newer to be believed. */
+  /** Replaces the routing table, for example to point at another server. Clients accept only a newer version. */
   setTable(table: RoutingTable): void {
     this.#table = table;
   }
 
-  /** Tells these sets from now on; a client believes a newer version. Throws INVALID_ARGUMENT for a map that is none. */
+  /** Replaces the set map. Clients accept only a newer version. Throws INVALID_ARGUMENT if the map is invalid. */
   setSets(sets: SetMap): void {
     this.#sets = parseSetMap(sets);
   }
 
-  /** Makes the next calls of a method go wrong, after the faults that were injected before. */
+  /** Queues a fault for the next calls of a method, behind any faults injected earlier. */
   inject({ method, fault, times = 1 }: MemorySeqInjection): void {
     this.#faults.push({ method, fault, times });
   }
 
-  /** Forgets every fault that has not hit yet. */
+  /** Removes all pending faults. */
   heal(): void {
     this.#faults = [];
   }
 
-  /** The last number handed out for the uid; 0n: none yet. */
+  /** Returns the last number allocated for the uid, or 0n if there is none. */
   lastSeqOf(uid: bigint | number | string): bigint {
     return this.#lastSeqs.get(parseUid(uid)) ?? 0n;
   }
 
-  /** Sets a counter, such as one near its end (2^63-1), or two servers that take over from one another. */
+  /** Sets a counter, for example close to its maximum (2^63-1) or to simulate a takeover between two servers. */
   setLastSeq(uid: bigint | number | string, seq: bigint): void {
     this.#lastSeqs.set(parseUid(uid), seq);
   }
 
-  /** Ends delayed calls as if the connection broke, and frees the port. Closing twice is fine. */
+  /** Fails delayed calls as if the connection had broken, and frees the port. Idempotent. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -141,8 +145,8 @@ export class MemorySeqServer {
   }
 
   async #close(): Promise<void> {
-    for (const cut of this.#cutDelayed) cut();
-    this.#cutDelayed.clear();
+    for (const abort of this.#abortDelayed) abort();
+    this.#abortDelayed.clear();
     for (const stream of this.#streams) stream.emit('error', BROKEN_CONNECTION);
     await this.#server?.close();
   }
@@ -177,11 +181,11 @@ export class MemorySeqServer {
     for (const event of ['cancelled', 'close']) stream.on(event, () => this.#streams.delete(stream));
     const host: ExchangeHost = {
       begin: (method) => this.#begin(method),
-      next: (uid, count, floor) => this.#take(uid, count, floor).first,
+      next: (uid, count, floor) => this.#allocate(uid, count, floor).first,
       current: (uid, floor) => this.#lastNotBelow(floor, this.#parse(uid)),
       routing: (version) => this.#newerThan(version),
       refusal,
-      later: (delayMs, how) => this.#later(delayMs, how),
+      delay: (delayMs, actions) => this.#delay(delayMs, actions),
     };
     exchange(stream, host, handlers);
   }
@@ -204,7 +208,7 @@ export class MemorySeqServer {
           return refuse(call, callback);
         }
         case 'delay':
-          return this.#later(fault.delayMs, { serve: () => serve(call, callback), cut: () => callback(BROKEN_CONNECTION) });
+          return this.#delay(fault.delayMs, { serve: () => serve(call, callback), abort: () => callback(BROKEN_CONNECTION) });
         case 'dropReply':
           return serve(call, (error) => callback(error ?? BROKEN_CONNECTION));
         default:
@@ -221,26 +225,26 @@ export class MemorySeqServer {
     return found.fault;
   }
 
-  #later(delayMs: number, { serve, cut }: { readonly serve: () => void; readonly cut: () => void }): void {
+  #delay(delayMs: number, { serve, abort }: { readonly serve: () => void; readonly abort: () => void }): void {
     const cancel = this.#clock.after(delayMs, () => {
-      this.#cutDelayed.delete(cutNow);
+      this.#abortDelayed.delete(abortNow);
       serve();
     });
-    const cutNow = (): void => {
+    const abortNow = (): void => {
       cancel();
-      cut();
+      abort();
     };
-    this.#cutDelayed.add(cutNow);
+    this.#abortDelayed.add(abortNow);
   }
 
   #next({ uid, count, floor, routingVersion }: wire.NextRequest): wire.NextResponse {
-    const { first, last } = this.#take(uid, count === 0 ? 1 : count, floor);
+    const { first, last } = this.#allocate(uid, count === 0 ? 1 : count, floor);
     return { first, last, epoch: 1n, routing: this.#newerThan(routingVersion) };
   }
 
   #advance({ uid, to, routingVersion }: wire.AdvanceRequest): wire.AdvanceResponse {
     const parsed = this.#parse(uid);
-    if (to < 1n || to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `a counter is lifted to a number in [1, ${SEQ_MAX}], got ${to}`);
+    if (to < 1n || to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `the target of advance must be in [1, ${SEQ_MAX}], got ${to}`);
     const last = this.#lastSeqs.get(parsed) ?? 0n;
     const seq = to > last ? to : last;
     this.#lastSeqs.set(parsed, seq);
@@ -254,7 +258,7 @@ export class MemorySeqServer {
 
   #item(uid: bigint, floor: bigint): wire.NextManyItem {
     try {
-      const { first } = this.#take(uid, 1, floor);
+      const { first } = this.#allocate(uid, 1, floor);
       return { seq: first, epoch: 1n, error: undefined };
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
@@ -266,7 +270,7 @@ export class MemorySeqServer {
     return { seq: this.#lastNotBelow(floor, this.#parse(uid)), exact: true, epoch: 1n, routing: this.#newerThan(routingVersion) };
   }
 
-  #take(wireUid: bigint, count: number, floor: bigint): { first: bigint; last: bigint } {
+  #allocate(wireUid: bigint, count: number, floor: bigint): { first: bigint; last: bigint } {
     const uid = this.#parse(wireUid);
     if (count > RANGE_COUNT_MAX) throw new SeqError('INVALID_ARGUMENT', `count must be at most ${RANGE_COUNT_MAX}, got ${count}`);
     const before = this.#lastNotBelow(floor, uid);
@@ -276,7 +280,7 @@ export class MemorySeqServer {
     return { first: before + 1n, last };
   }
 
-  /** The last number of the uid. Throws UNAVAILABLE when the caller has seen a higher one, as an AllocSvr does. */
+  /** Returns the uid's last number. Like an AllocSvr, throws UNAVAILABLE if the caller's floor is higher. */
   #lastNotBelow(floor: bigint, uid: Uid): bigint {
     const last = this.#lastSeqs.get(uid) ?? 0n;
     if (floor > last) throw new SeqError('UNAVAILABLE', `floor ${floor} is above the last number ${last}`, { definite: true });
@@ -300,7 +304,7 @@ function geometryOf({ firstUid = 0n, lastUid }: MemorySeqServerOptions): Geometr
   const first = parseUid(firstUid);
   const last = lastUid === undefined ? first + DEFAULT_GEOMETRY.lastUid : parseUid(lastUid);
   const geometry = { firstUid: first, lastUid: last > UID_MAX ? UID_MAX : last, uidsPerSection: DEFAULT_GEOMETRY.uidsPerSection };
-  // A wide set gets long sections, so that it stays within the number of sections that a set may have.
+  // A wide set needs larger sections to stay within SECTIONS_MAX.
   const isWide = geometry.lastUid - first > BigInt(SECTIONS_MAX) * BigInt(geometry.uidsPerSection);
   const wide = isWide ? { ...geometry, uidsPerSection: UIDS_PER_SECTION_MAX } : geometry;
   checkGeometry(wide);
@@ -311,36 +315,36 @@ function refusal({ code, redirect, retryAfterMs }: Extract<MemorySeqFault, { typ
   return new SeqError(code, `${code} was injected`, { definite: true, ...optional('redirect', redirect), ...optional('retryAfterMs', retryAfterMs) });
 }
 
-/** A bug in the double must fail the test that meets it. */
+/** Rethrows as an uncaught exception, so that a bug in this server fails the test. */
 function throwLater(error: unknown): void {
   queueMicrotask(() => {
     throw error;
   });
 }
 
-/** What the stream of a MemorySeqServer needs of it. */
-export interface ExchangeHost {
-  /** The fault that hits this call, if any; counts the call. */
+/** What an Exchange stream needs from its MemorySeqServer. */
+interface ExchangeHost {
+  /** Counts a call and returns the fault to inject, if any. */
   begin(method: MemorySeqMethod): MemorySeqFault | undefined;
   next(uid: bigint, count: number, floor: bigint): bigint;
   current(uid: bigint, floor: bigint): bigint;
   routing(version: common.Version): common.RoutingTable | undefined;
   refusal(fault: Extract<MemorySeqFault, { type: 'error' }>): SeqError;
-  later(delayMs: number, how: { readonly serve: () => void; readonly cut: () => void }): void;
+  delay(delayMs: number, actions: { readonly serve: () => void; readonly abort: () => void }): void;
 }
 
-/** gRPC's UNAVAILABLE, as a broken connection looks to its caller: a bare status without our trailer. */
-export const BROKEN_CONNECTION = { code: 14, details: 'the reply was dropped by a MemorySeqServer' };
-
 interface Op {
-  readonly place: number;
+  readonly index: number;
   readonly uid: bigint;
   readonly count: number;
   readonly floor: bigint;
 }
 
-/** Answers frames until the stream ends. A fault for nextMany hits a frame of several operations, one for next or current an operation. */
-export function exchange(stream: OpsServerStream, host: ExchangeHost, handlers: Handlers): void {
+/**
+ * Answers frames until the stream ends. `nextMany` faults apply to frames of several operations, others to one
+ * operation.
+ */
+function exchange(stream: OpsServerStream, host: ExchangeHost, handlers: Handlers): void {
   const answer = (frame: OpsFrame, ops: readonly Op[], fault: MemorySeqFault | undefined): void => {
     if (ops.length === 0) return;
     const bytes = replyOf(frame, ops, host, fault?.type === 'error' ? host.refusal(fault) : undefined);
@@ -350,44 +354,44 @@ export function exchange(stream: OpsServerStream, host: ExchangeHost, handlers: 
   stream.on('data', (frame: OpsFrame | SeqError) => {
     if (frame instanceof SeqError) return handlers.refuse(stream, frame);
     const groups = new Map<MemorySeqFault | undefined, Op[]>();
-    const ofFrame = frame.opCount > 1 ? host.begin('nextMany') : undefined;
-    for (let place = 0; place < frame.opCount; place++) {
-      const op = opAt(frame, place);
-      const fault = host.begin(op.count === 0 ? 'current' : 'next') ?? ofFrame;
+    const frameFault = frame.opCount > 1 ? host.begin('nextMany') : undefined;
+    for (let index = 0; index < frame.opCount; index++) {
+      const op = opAt(frame, index);
+      const fault = host.begin(op.count === 0 ? 'current' : 'next') ?? frameFault;
       groups.set(fault, [...(groups.get(fault) ?? []), op]);
     }
     for (const [fault, ops] of groups) {
       if (fault?.type === 'delay')
-        host.later(fault.delayMs, { serve: () => answer(frame, ops, fault), cut: () => stream.emit('error', BROKEN_CONNECTION) });
+        host.delay(fault.delayMs, { serve: () => answer(frame, ops, fault), abort: () => stream.emit('error', BROKEN_CONNECTION) });
       else answer(frame, ops, fault);
     }
   });
   stream.on('end', () => stream.end());
 }
 
-function opAt({ uids, counts, floors }: OpsFrame, place: number): Op {
+function opAt({ uids, counts, floors }: OpsFrame, index: number): Op {
   return {
-    place,
-    uid: uids.big(place),
-    count: counts === undefined ? 1 : counts.low(place),
-    floor: floors?.bigFor(place) ?? 0n,
+    index,
+    uid: uids.big(index),
+    count: counts === undefined ? 1 : counts.low(index),
+    floor: floors?.bigFor(index) ?? 0n,
   };
 }
 
 function replyOf(frame: OpsFrame, ops: readonly Op[], host: ExchangeHost, refusal: SeqError | undefined): Buffer {
   const errors: wire.OpError[] = [];
-  const seqs = ops.map(({ place, uid, count, floor }) => {
+  const seqs = ops.map(({ index, uid, count, floor }) => {
     try {
       if (refusal !== undefined) throw refusal;
       return count === 0 ? host.current(uid, floor) : host.next(uid, count, floor);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
-      errors.push({ places: [place], error: errorToDetail(error) });
+      errors.push({ places: [index], error: errorToDetail(error) });
       return 0n;
     }
   });
   const routing = host.routing(versionToWire(frame.routingVersion));
-  const places = ops.map(({ place }) => place);
+  const places = ops.map(({ index }) => index);
   return Buffer.from(
     wire.OpsReply.encode({ id: frame.id, places, epoch: 1n, epochs: [], seqs, inexact: [], errors, routing, routingDelta: undefined }).finish(),
   );

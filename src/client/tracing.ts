@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { Tracing } from '../base/tracing.js';
 import type { Uid } from '../model/ids.js';
-import type { FastWay } from './fast-path.js';
+import type { FastPath } from './fast-path.js';
 import type { CallMethod } from './metrics.js';
 
-/** Spans of calls that the application makes within a sampled span of its own. All others cost a look at that. */
+/** Creates spans for calls made inside a sampled span of the application. Other calls pay only for that check. */
 export class CallTrace {
   readonly #tracing: Tracing;
 
@@ -12,14 +12,14 @@ export class CallTrace {
     this.#tracing = tracing;
   }
 
-  /** Undefined: nobody wants spans. */
+  /** Returns `undefined` if tracing is disabled. */
   static find(): CallTrace | undefined {
     const tracing = Tracing.find();
     return tracing && new CallTrace(tracing);
   }
 
-  /** The fast way makes no spans: whoever wants one takes the long way. */
-  untraced(fast: FastWay): Pick<FastWay, 'next' | 'nextMany'> {
+  /** Restricts the fast path, which creates no spans, to calls that are not traced. */
+  untraced(fast: FastPath): Pick<FastPath, 'next' | 'nextMany'> {
     const isTraced = (): boolean => this.#tracing.active() !== undefined;
     return {
       next: (uid) => (isTraced() ? undefined : fast.next(uid)),
@@ -27,7 +27,7 @@ export class CallTrace {
     };
   }
 
-  /** `uid`: undefined when there are many. */
+  /** Runs a call inside its own span. `uid` is `undefined` for `nextMany`. */
   during<Value>(method: CallMethod, uid: Uid | undefined, work: () => Promise<Value>): Promise<Value> {
     const span = this.#tracing.child(`client.${method}`);
     if (span !== undefined && uid !== undefined) span.set({ 'seqsvr.uid_hash': hashOf(uid) });
@@ -35,7 +35,7 @@ export class CallTrace {
   }
 }
 
-/** Good for finding the traces of a uid that one knows, and keeps uids out of sight. No secret from who can try them all. */
+/** Keeps uids out of traces while a known uid remains searchable. The hash does not resist brute force. */
 function hashOf(uid: Uid): string {
   return createHash('sha256').update(String(uid)).digest('hex').slice(0, 16);
 }

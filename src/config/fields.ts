@@ -4,16 +4,26 @@ import { messageOf, SeqError, show } from '../base/errors.js';
 import { isWildcard, splitAddress } from '../model/address.js';
 import { parseName } from '../model/ids.js';
 
-/** How docs/config.md says what a key takes. `describe` at the key adds what it is for. */
+/** The values that a key accepts, as shown in docs/config.md. The key's `describe()` adds its purpose. */
 export interface Kind {
   readonly type: string;
-  /** Left out where the type says it all. */
+  /** Absent if every value of the type is allowed. */
   readonly range?: string;
-  /** A whole number that may stand in quotes. */
+  /** The value is a whole number that may need quotes because it can exceed 2^53. */
   readonly isBig?: boolean;
 }
 
-/** One key of a config file: `parse` turns what the file has into a value, or throws INVALID_ARGUMENT with the rule. */
+interface DurationRange {
+  readonly fromMs: number;
+  readonly toMs?: number;
+}
+
+interface IntegerRange {
+  readonly from: number;
+  readonly to: number;
+}
+
+/** Defines a config key. `parse` converts the raw value, or throws INVALID_ARGUMENT stating the rule. */
 export function field<Value>(kind: Kind, parse: (raw: unknown) => Value) {
   const schema = z.unknown().transform((raw, context): Value => {
     try {
@@ -29,7 +39,7 @@ export function field<Value>(kind: Kind, parse: (raw: unknown) => Value) {
   return schema.meta({ ...kind });
 }
 
-/** The same, for a key that may be left out: then it is as if the file had `fallback`; null: as if it had nothing. */
+/** Defines an optional key. If the key is omitted, `parse` receives `fallback`; `null` stands for no default. */
 export function fieldOr<Value>(fallback: unknown, kind: Kind, parse: (raw: unknown) => Value) {
   return field(kind, parse).prefault(fallback);
 }
@@ -39,7 +49,7 @@ export const nameField = field(NAME_KIND, (raw) => parseName(text(raw), 'name'))
 export const pathField = field({ type: 'path' }, (raw) => text(raw));
 
 /** `host:port` to listen on; port 0 means any free one. */
-export const listenField = field({ type: 'host:port', range: 'port 0: any free one' }, address);
+export const listenField = field({ type: 'host:port', range: 'port 0 picks a free port' }, address);
 
 /** `host:port` that others dial: no wildcard host, no port 0. */
 export const dialField = field({ type: 'host:port', range: 'no wildcard, no port 0' }, dialable);
@@ -70,7 +80,7 @@ export function booleanOr(fallback: boolean) {
   return fieldOr(fallback, { type: 'true or false' }, boolean);
 }
 
-/** Whole numbers of any size: a number, or text for those above 2^53. */
+/** Defines a whole number of any size. Values above 2^53 must be written as strings. */
 export function bigintOr(fallback: bigint, range: { readonly from: bigint; readonly to: bigint }) {
   return fieldOr(fallback.toString(), { type: 'whole number', range: `${range.from} to ${range.to}`, isBig: true }, (raw) => {
     const isWhole = Number.isSafeInteger(raw) || (typeof raw === 'string' && /^-?\d{1,40}$/.test(raw));
@@ -82,9 +92,21 @@ export function bigintOr(fallback: bigint, range: { readonly from: bigint; reado
   });
 }
 
-interface DurationRange {
-  readonly fromMs: number;
-  readonly toMs?: number;
+/** Converts '1%', '10000ppm' or a bare number of ppm to parts per million. */
+export function parsePpm(raw: unknown): number {
+  const match = typeof raw === 'number' ? [raw, raw, 'ppm'] : typeof raw === 'string' ? /^(\d{1,7}(?:\.\d{1,6})?)(%|ppm)$/.exec(raw) : null;
+  const ppm = match === null ? Number.NaN : Math.round(Number(match[1]) * (match[2] === '%' ? 10_000 : 1));
+  if (!Number.isSafeInteger(ppm) || ppm < 0) throw invalid(`must be a share such as '1%' or '10000ppm', got ${show(raw)}`);
+  return ppm;
+}
+
+export function text(raw: unknown): string {
+  if (typeof raw !== 'string' || raw === '') throw invalid(`must be text, got ${show(raw)}`);
+  return raw;
+}
+
+export function invalid(message: string): SeqError {
+  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 function durationKind({ fromMs, toMs }: DurationRange): { readonly type: string; readonly range: string } {
@@ -98,16 +120,11 @@ function duration(raw: unknown, range: DurationRange): number {
   return ms;
 }
 
-interface IntegerRange {
-  readonly from: number;
-  readonly to: number;
-}
-
 function integerKind({ from, to }: IntegerRange): Kind {
   return { type: 'whole number', range: `${from} to ${to}` };
 }
 
-/** Also in quotes, as templates and other programs write it. */
+/** Also accepts a quoted number, which templates and generators often write. */
 function integer(raw: unknown, range: IntegerRange): number {
   const value = typeof raw === 'string' && /^-?\d{1,15}$/.test(raw) ? Number(raw) : raw;
   if (typeof value !== 'number' || !Number.isInteger(value) || value < range.from || value > range.to) {
@@ -116,26 +133,9 @@ function integer(raw: unknown, range: IntegerRange): number {
   return value;
 }
 
-/** '1%', '10000ppm' or a bare number of ppm -> parts per million. */
-export function parsePpm(raw: unknown): number {
-  const match = typeof raw === 'number' ? [raw, raw, 'ppm'] : typeof raw === 'string' ? /^(\d{1,7}(?:\.\d{1,6})?)(%|ppm)$/.exec(raw) : null;
-  const ppm = match === null ? Number.NaN : Math.round(Number(match[1]) * (match[2] === '%' ? 10_000 : 1));
-  if (!Number.isSafeInteger(ppm) || ppm < 0) throw invalid(`must be a share such as '1%' or '10000ppm', got ${show(raw)}`);
-  return ppm;
-}
-
 function boolean(raw: unknown): boolean {
   if (typeof raw !== 'boolean') throw invalid(`must be true or false, got ${show(raw)}`);
   return raw;
-}
-
-export function text(raw: unknown): string {
-  if (typeof raw !== 'string' || raw === '') throw invalid(`must be text, got ${show(raw)}`);
-  return raw;
-}
-
-export function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }
 
 function address(raw: unknown): string {

@@ -1,200 +1,232 @@
 import { z } from 'zod';
-import { type BurnLimits, DEFAULT_BURN_LIMITS as burns, FREE_COUNT_MAX, type Limits } from '../alloc/api/limits.js';
+import { type AdvanceLimits, DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX, type QuotaLimits } from '../alloc/api/limits.js';
 import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.js';
 import { show } from '../base/errors.js';
 import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { parseName, UID_MAX } from '../model/ids.js';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, DRIFT_MAX_PPM, LEASE_MAX_MS, LEASE_MIN_MS, MARGIN_MAX_MS } from '../model/lease.js';
 import * as fields from './fields.js';
-import { FOUNDER_ID_MAX, HEARTBEATS_PER_ELECTION_MIN, LISTED_MAX } from './rules.js';
 import { allocTls, storeTls } from './tls.js';
 
-/** `geometry` of a store's config file. Whether the parts fit together is for checkGeometry(). */
-export const geometrySchema = z.strictObject({
-  firstUid: fields.bigintOr(DEFAULT_GEOMETRY.firstUid, { from: 0n, to: UID_MAX }).describe('First uid of the set, inclusive.'),
-  lastUid: fields.bigintOr(DEFAULT_GEOMETRY.lastUid, { from: 0n, to: UID_MAX }).describe('Last uid of the set, inclusive.'),
-  uidsPerSection: fields
-    .integerOr(DEFAULT_GEOMETRY.uidsPerSection, { from: 1, to: UIDS_PER_SECTION_MAX })
-    .describe(`Neighbouring uids that share one max_seq. A set has at most ${SECTIONS_MAX} sections.`),
-});
-
-const OPERATIONS_MAX = 1_000_000_000;
-/** Numbers are counted where they are exact. */
-const NUMBERS_MAX = 1_000_000_000_000;
-const BURST_MS = 1_000;
-const BURST_MAX_MS = 60_000;
-
-/** The key `limits` of an AllocSvr's config file. */
-export const limitsSchema = z.strictObject({
-  operationsPerSecond: fields
-    .integerOr(0, { from: 0, to: OPERATIONS_MAX })
-    .describe('Operations a second of one caller. More is answered with RESOURCE_EXHAUSTED. 0: no limit.'),
-  numbersPerSecond: fields
-    .integerOr(0, { from: 0, to: NUMBERS_MAX })
-    .describe('Numbers a second of one caller: a range takes many at once, and each raise of max_seq is sized by them. 0: no limit.'),
-  burst: fields.durationOr(BURST_MS, { fromMs: 1, toMs: BURST_MAX_MS }).describe('As much as this time brings may come at once.'),
-  rangeMax: fields
-    .integerOr(burns.rangeMax, { from: FREE_COUNT_MAX, to: burns.rangeMax })
-    .describe('Numbers that one call may take for one uid. More is answered with INVALID_ARGUMENT.'),
-  advanceMax: fields
-    .integerOr(burns.advanceMax, { from: 1, to: burns.advanceMax })
-    .describe('How far one `advance` may lift a counter. Further is answered with INVALID_ARGUMENT.'),
-  uidLiftPerSecond: fields
-    .integerOr(burns.uidLiftPerSecond, { from: 0, to: NUMBERS_MAX })
-    .describe(
-      `Numbers a second by which ranges above ${FREE_COUNT_MAX} and advances may lift one uid; after a rest, those of 9 hours at once. 0: no limit.`,
-    ),
-  sectionLiftPerSecond: fields
-    .integerOr(burns.sectionLiftPerSecond, { from: 0, to: NUMBERS_MAX })
-    .describe(
-      'The same for the highest counter of a section, up to which a crash lifts all others. The default ends a counter in 136 years. 0: no limit.',
-    ),
-});
-
-export function toLimits({ burst, ...others }: z.infer<typeof limitsSchema>): Limits & BurnLimits {
-  return { ...others, burstMs: burst };
-}
-
-/** How far one raise lifts max_seq unless configured (the article's step); more than the maximum only wastes numbers. */
-export const DEFAULT_RAISE_BY = 10_000n;
+/** The default size of a raise (the article's step). Anything above RAISE_BY_MAX would only waste numbers. */
+const DEFAULT_RAISE_BY = 10_000n;
 const RAISE_BY_MAX = 2n ** 32n;
-export const DEFAULT_HEARTBEAT_MS = 100;
+const DEFAULT_HEARTBEAT_MS = 100;
 /** The shortest election timeout; the longest is twice as much. */
 export const DEFAULT_ELECTION_MIN_MS = 500;
 const NODE_ID_MAX = 2 ** 32 - 1;
-/** About what a member misses while its machine restarts; beyond it gets a snapshot. */
+/** Roughly what a member misses while its machine reboots. A member that is further behind receives a snapshot. */
 const DEFAULT_KEEP_LOG_ENTRIES = 10_000;
 const KEEP_LOG_ENTRIES_MAX = 1_000_000;
 const RENEW_EVERY_MIN_MS = 10;
 const RENEW_EVERY_MAX_MS = 60_000;
-/** Workers of one host. */
+/** The maximum number of workers on one host. */
 const WORKERS_MAX = 64;
 
+/** A follower must be able to miss heartbeats without calling an election. */
+export const HEARTBEATS_PER_ELECTION_MIN = 3;
+/** The highest id of an initial member. Joining stores pick random ids above it (store/storage/data-dir.ts). */
+export const INITIAL_MEMBER_ID_MAX = 65_535;
+/** How many stores a joining store may list under `members`. One reachable store is enough. */
+export const SEED_STORES_MAX = 16;
+
+const OPERATIONS_MAX = 1_000_000_000;
+/** Small enough for counts to stay exact in a double. */
+const NUMBERS_MAX = 1_000_000_000_000;
+const DEFAULT_BURST_MS = 1_000;
+const BURST_MAX_MS = 60_000;
+
+/** The `geometry` block of a store's config file. checkGeometry() checks that the values are consistent. */
+const geometrySchema = z.strictObject({
+  firstUid: fields.bigintOr(DEFAULT_GEOMETRY.firstUid, { from: 0n, to: UID_MAX }).describe('First uid of the set, inclusive.'),
+  lastUid: fields.bigintOr(DEFAULT_GEOMETRY.lastUid, { from: 0n, to: UID_MAX }).describe('Last uid of the set, inclusive.'),
+  uidsPerSection: fields
+    .integerOr(DEFAULT_GEOMETRY.uidsPerSection, { from: 1, to: UIDS_PER_SECTION_MAX })
+    .describe(`How many consecutive uids form a section and share one max_seq. A set has at most ${SECTIONS_MAX} sections.`),
+});
+
+/** The `limits` block of an AllocSvr's config file. */
+const limitsSchema = z.strictObject({
+  operationsPerSecond: fields
+    .integerOr(0, { from: 0, to: OPERATIONS_MAX })
+    .describe('Maximum operations per second for one caller. Excess operations fail with RESOURCE_EXHAUSTED. 0 means no limit.'),
+  numbersPerSecond: fields
+    .integerOr(0, { from: 0, to: NUMBERS_MAX })
+    .describe(
+      'Maximum numbers per second for one caller. A range takes many numbers at once, and the rate of numbers determines the size of each raise. 0 means no limit.',
+    ),
+  burst: fields
+    .durationOr(DEFAULT_BURST_MS, { fromMs: 1, toMs: BURST_MAX_MS })
+    .describe('The burst allowance: a caller may use the quota for this much time at once.'),
+  rangeMax: fields
+    .integerOr(defaultLimits.rangeMax, { from: FREE_COUNT_MAX, to: defaultLimits.rangeMax })
+    .describe('Maximum numbers that one call may take for one uid. Larger requests fail with INVALID_ARGUMENT.'),
+  advanceMax: fields
+    .integerOr(defaultLimits.advanceMax, { from: 1, to: defaultLimits.advanceMax })
+    .describe('Maximum distance by which one `advance` may move a counter. Larger requests fail with INVALID_ARGUMENT.'),
+  uidLiftPerSecond: fields
+    .integerOr(defaultLimits.uidLiftPerSecond, { from: 0, to: NUMBERS_MAX })
+    .describe(
+      `Maximum rate, in numbers per second, at which advances and ranges above ${FREE_COUNT_MAX} may move one uid's counter. Unused allowance accumulates for up to 9 hours. 0 means no limit.`,
+    ),
+  sectionLiftPerSecond: fields
+    .integerOr(defaultLimits.sectionLiftPerSecond, { from: 0, to: NUMBERS_MAX })
+    .describe(
+      "Like `uidLiftPerSecond`, but for a section's highest counter, to which all its other counters jump after a crash. At the default rate a counter lasts 136 years. 0 means no limit.",
+    ),
+});
+
 const memberSchema = z.strictObject({
-  id: fields.integerField({ from: 1, to: NODE_ID_MAX }).describe(`Its Raft node id; at most ${FOUNDER_ID_MAX} for a founding store.`),
-  name: fields.nameField.describe('Its name.'),
-  peerAddress: fields.dialField.describe('What other stores dial.'),
-  address: fields.dialField.describe('What AllocSvrs, clients and tools dial.'),
+  id: fields
+    .integerField({ from: 1, to: NODE_ID_MAX })
+    .describe(`The member's Raft node id. At most ${INITIAL_MEMBER_ID_MAX} for an initial member.`),
+  name: fields.nameField.describe("The member's name."),
+  peerAddress: fields.dialField.describe('The address that other stores dial.'),
+  address: fields.dialField.describe('The address that AllocSvrs, clients and tools dial.'),
 });
 
 const CLUSTER_KIND = { type: '32 hex digits', range: 'in quotes' };
 const DRIFT_KIND = { type: 'share', range: `0 to ${DRIFT_MAX_PPM / 10_000}%, or as ppm` };
 const adminListen = fields.listenField
-  .describe('Where metrics and probes are read over HTTP. Without `tls` whoever reaches it is answered. Left out: nowhere, and nothing is measured.')
+  .describe(
+    'The HTTP listen address for metrics and probes. Without `tls`, callers are not authenticated. If omitted, there is no admin port and no metrics are collected.',
+  )
   .optional();
 const insecure = fields
   .booleanOr(false)
-  .describe('true: ports without TLS may listen off loopback. Then whoever reaches them can take numbers, or take part in the cluster.');
+  .describe(
+    'Allows ports without TLS to listen on non-loopback addresses. Any host that reaches them can then take numbers or take part in the cluster.',
+  );
 
 const clusterField = fields.field(CLUSTER_KIND, (raw) => {
-  // Tools that make UUIDs write capitals, or dashes in between.
+  // UUID tools may print upper case and dashes.
   const id = typeof raw === 'string' ? raw.replaceAll('-', '').toLowerCase() : '';
   if (!/^[0-9a-f]{32}$/.test(id)) throw fields.invalid(`must be 32 hex digits in quotes, got ${show(raw)}`);
   return id;
 });
 
 export const storeSchema = z.strictObject({
-  role: z.literal('store').describe('What this process is.'),
-  name: fields.nameField.describe("This node's name, for logs and tools; for a founding store the one it has under `members`."),
-  cluster: clusterField.describe("The cluster's id, the same in all its stores and never changed. A data folder of another cluster is refused."),
-  join: fields.booleanOr(false).describe('true: it joins a cluster that exists, waits to be added and never founds one. `nodeId` is left out then.'),
+  role: z.literal('store').describe('The role of this process.'),
+  name: fields.nameField.describe("This node's name in logs and tools. For an initial member, it must match the entry under `members`."),
+  cluster: clusterField.describe(
+    'The cluster id. It is the same for all stores and never changes. A data directory from another cluster is rejected.',
+  ),
+  join: fields
+    .booleanOr(false)
+    .describe('Join an existing cluster: the store waits to be added and never bootstraps a new cluster. Omit `nodeId` if this is true.'),
   nodeId: fields
     .optionalInteger({ from: 1, to: NODE_ID_MAX })
-    .describe('Its Raft node id, one of those under `members`. Required for a founding store.'),
-  dataDir: fields.pathField.describe('Where log and state are kept, on a disk that honours fsync. Two processes never share one.'),
-  listen: fields.listenField.describe('Where AllocSvrs, clients and tools connect.'),
-  peerListen: fields.listenField.describe('Where the other stores connect.'),
+    .describe("This store's Raft node id, which must appear under `members`. Required for an initial member."),
+  dataDir: fields.pathField.describe('The directory for the log and state, on a disk that honours fsync. Each process needs its own.'),
+  listen: fields.listenField.describe('The listen address for AllocSvrs, clients and tools.'),
+  peerListen: fields.listenField.describe('The listen address for the other stores.'),
   advertise: fields.dialField
     .describe(
-      'What others dial to reach `listen`: its `address` under `members`, which it must equal. Required with `join: true`, and of a founder where something forwards to another port or host.',
+      "The address that callers dial to reach `listen`. It must equal this store's `address` under `members`. Required with `join: true`, or if that address is forwarded to a different host or port.",
     )
     .optional(),
   peerAdvertise: fields.dialField
-    .describe('What other stores dial to reach `peerListen`: its `peerAddress` under `members`, which it must equal. Required as `advertise` is.')
+    .describe(
+      "The address that other stores dial to reach `peerListen`. It must equal this store's `peerAddress` under `members`. Required in the same cases as `advertise`.",
+    )
     .optional(),
   members: z
     .array(memberSchema, 'must be a list')
-    .describe(`A founding store: all 1, 3 or 5 founding voters, this one included. A joiner: 1 to ${LISTED_MAX} stores to begin with.`),
-  geometry: geometrySchema.prefault({}).describe('The uids of this set and how they are cut into sections. Fixed when the cluster is founded.'),
+    .describe(
+      `An initial member lists all 1, 3 or 5 initial voters, including itself. A joining store lists 1 to ${SEED_STORES_MAX} stores to contact first.`,
+    ),
+  geometry: geometrySchema.prefault({}).describe('The uids of this set and how they are divided into sections. Fixed at bootstrap.'),
   lease: fields
     .optionalDuration({ fromMs: LEASE_MIN_MS, toMs: LEASE_MAX_MS })
     .describe(
-      `How long one confirmed renewal lets an AllocSvr serve. More than 4 x \`election\`. Default: ${DEFAULT_LEASE_TERMS.leaseMs}ms, and more where a longer \`election\` needs it. Fixed at the founding; later \`seqctl lease set\`.`,
+      `How long an AllocSvr may serve after a confirmed renewal. Must exceed 4 x \`election\`. Defaults to ${DEFAULT_LEASE_TERMS.leaseMs}ms, or more if a longer \`election\` requires it. After bootstrap, change it with \`seqctl lease set\`.`,
     ),
   drift: fields
     .fieldOr(`${DEFAULT_LEASE_TERMS.driftPpm / 10_000}%`, DRIFT_KIND, fields.parsePpm)
-    .describe('How far the rate of any clock may be off. Fixed at the founding; later `seqctl lease set`.'),
+    .describe('The maximum rate error of any clock in the cluster. After bootstrap, change it with `seqctl lease set`.'),
   leaseMargin: fields
     .durationOr(DEFAULT_LEASE_TERMS.marginMs, { fromMs: 0, toMs: MARGIN_MAX_MS })
-    .describe("Added to the arbiter's wait, lease x (1 + drift) / (1 - drift). Fixed at the founding; later `seqctl lease set`."),
+    .describe(
+      "A safety margin added to the arbiter's wait of lease x (1 + drift) / (1 - drift). After bootstrap, change it with `seqctl lease set`.",
+    ),
   raiseBy: fields
     .bigintOr(DEFAULT_RAISE_BY, { from: 1n, to: RAISE_BY_MAX })
-    .describe('How far one raise lifts max_seq when nothing is known of the rate. Fixed when the cluster is founded.'),
+    .describe("How much a raise adds to max_seq while a section's rate is unknown. Fixed at bootstrap."),
   keepLogEntries: fields
     .integerOr(DEFAULT_KEEP_LOG_ENTRIES, { from: 1, to: KEEP_LOG_ENTRIES_MAX })
-    .describe('Applied entries that stay in the log. A member that was away for longer gets a snapshot.'),
+    .describe('How many applied entries the log keeps. A member that falls further behind receives a snapshot.'),
   awaitAllocs: fields
     .integerOr(0, { from: 0, to: 1_000 })
     .describe(
-      'How many AllocSvrs a new cluster waits for, at most 3s after the last that came, before it deals its sections out. 0: half a second, for whoever comes.',
+      'How many AllocSvrs a new cluster waits for before it assigns sections. It stops waiting 3s after the latest registration. With 0 it waits half a second.',
     ),
-  heartbeat: fields.durationOr(DEFAULT_HEARTBEAT_MS, { fromMs: 1 }).describe('How often the Raft leader is heard from. Three fit into `election`.'),
+  heartbeat: fields.durationOr(DEFAULT_HEARTBEAT_MS, { fromMs: 1 }).describe('The Raft heartbeat interval. At most a third of `election`.'),
   election: fields
     .durationOr(DEFAULT_ELECTION_MIN_MS, { fromMs: HEARTBEATS_PER_ELECTION_MIN })
-    .describe('The shortest wait before a store calls an election; the longest is twice as much.'),
+    .describe('The minimum election timeout. The maximum is twice this value.'),
   adminListen,
   insecure,
   tls: storeTls,
 });
 
 export const allocSchema = z.strictObject({
-  role: z.literal('alloc').describe('What this process is.'),
+  role: z.literal('alloc').describe('The role of this process.'),
   name: fields.nameField.describe("This AllocSvr's name, unique in its set. A second process with the same name supersedes the first."),
   cluster: clusterField
     .describe(
-      'The cluster that it belongs to: stores of another one count as ones that do not answer. Left out: the one in `dataDir`, else the first that answers.',
+      "The id of this AllocSvr's cluster. Stores of other clusters are treated as unreachable. Defaults to the id saved in `dataDir`, or else the first cluster that answers.",
     )
     .optional(),
-  listen: fields.listenField.describe('Where clients connect.'),
-  advertise: fields.dialField.describe('What clients dial to reach `listen`. Default: `listen`. Required when that is a wildcard.').optional(),
+  listen: fields.listenField.describe('The listen address for clients.'),
+  advertise: fields.dialField
+    .describe('The address that clients dial to reach `listen`. Defaults to `listen`. Required if `listen` is a wildcard address.')
+    .optional(),
   zone: fields
     .fieldOr('', fields.NAME_KIND, (raw) => (raw === '' ? '' : parseName(fields.text(raw), 'zone')))
-    .describe('The failure domain it lives in. Clients see it, and the arbiter spreads sections over zones.'),
+    .describe("This AllocSvr's failure domain. It is visible to clients, and the arbiter spreads sections across zones."),
   stores: z
     .array(fields.dialField, 'must be a list of addresses')
     .min(1, 'must name at least one store, got none')
-    .describe('Stores to begin with, as they advertise themselves; one that lives is enough.'),
+    .describe('The advertised addresses of the stores to contact first. One reachable store is enough.'),
   renewEvery: fields
     .durationOr(DEFAULT_RENEW_EVERY_MS, { fromMs: RENEW_EVERY_MIN_MS, toMs: RENEW_EVERY_MAX_MS })
-    .describe("How often the lease is renewed. Four fit into the cluster's lease."),
+    .describe("The lease renewal interval. At most a quarter of the cluster's lease."),
   raiseAhead: fields
     .durationOr(DEFAULT_RAISE_AHEAD_MS, { fromMs: RAISE_AHEAD_MIN_MS, toMs: RAISE_AHEAD_MAX_MS })
-    .describe("How long one raise of max_seq is to last at the section's recent rate. Longer: a crash lets counters jump further."),
-  strict: fields.booleanOr(false).describe('Every call is confirmed by a quorum of stores (STRICT): order then holds whatever clocks do.'),
+    .describe("How long one raise of max_seq should last at the section's recent rate. With a longer time, counters jump further after a crash."),
+  strict: fields.booleanOr(false).describe('Makes every call STRICT: a quorum of stores confirms it, so ordering does not depend on clocks.'),
   limits: limitsSchema
     .prefault({})
-    .describe('What one caller may do on this AllocSvr, over gRPC and HTTP together: the holder of a certificate or a token, else an address.'),
+    .describe(
+      'Limits for each caller of this AllocSvr, across gRPC and HTTP. A caller is identified by its certificate or token, or else by its address.',
+    ),
   dataDir: fields.pathField
     .describe(
-      'Where counters go at a clean stop when nobody takes over, and where the stores are now. Left out: uids then go on from the highest number of their section.',
+      "The directory for the current store addresses, and for the counters after a clean stop without a successor. If omitted, each uid continues from its section's highest number after such a stop.",
     )
     .optional(),
   httpListen: fields.listenField
-    .describe('Where numbers are handed out over HTTP and JSON, for every uid; with `tls` to whom `listen` would. Left out: nowhere.')
+    .describe(
+      'The listen address of the HTTP/JSON gateway, which serves every uid. With `tls` it accepts the same callers as `listen`. If omitted, there is no gateway.',
+    )
     .optional(),
   workers: fields
     .optionalInteger({ from: 1, to: WORKERS_MAX })
     .describe(
-      'Processes under one supervisor, each an AllocSvr of its own: names NAME-1 and on, ports from those given on. Left out: this very process.',
+      'Runs this many AllocSvr processes under one supervisor. They are named NAME-1, NAME-2 and so on, and use consecutive ports starting at the configured ones. If omitted, this process is the AllocSvr.',
     ),
   adminListen,
   insecure,
   tls: allocTls,
 });
 
-/** By role, what a config file may have. docs/config.md is printed from it. */
+/** The schema of the config file for each role. docs/config.md is generated from it. */
 export const CONFIG_SCHEMAS = { store: storeSchema, alloc: allocSchema } as const;
 
-/** What a file says, each value read by itself. */
+/** The parsed values of a file, before the rules that span several keys are checked. */
 export type StoreSettings = z.infer<typeof storeSchema>;
 export type AllocSettings = z.infer<typeof allocSchema>;
+
+export function toLimits({ burst, ...others }: z.infer<typeof limitsSchema>): QuotaLimits & AdvanceLimits {
+  return { ...others, burstMs: burst };
+}

@@ -4,7 +4,7 @@ import type { NodeConfig } from '../config/config.js';
 import { type ConfigKey, keysOf } from '../config/keys.js';
 import { isSecret, REDACTED } from '../config/reference.js';
 import { CONFIG_SCHEMAS } from '../config/schema.js';
-import { routeLinesOf, type RoutingTable } from '../model/routing.js';
+import { routeRowsOf, type RoutingTable } from '../model/routing.js';
 import type { RaftCore } from '../raft/core.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
 import { versionToWire } from '../rpc/codec/model.js';
@@ -12,25 +12,30 @@ import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import type { StoreServer } from '../store/server.js';
 import { AdminServer, type Check } from '../telemetry/admin-server.js';
-import { type DebugParts, Inspection, type Slice } from '../telemetry/debug-handler.js';
+import { type DebugOptions, Profiler, type Slice } from '../telemetry/debug-handler.js';
 import { eventLogger } from '../telemetry/log.js';
 import type { Metrics } from '../telemetry/metrics.js';
 import type { ProcessContext, Running } from './process.js';
 
-/** What a node shows of itself on its admin port. */
+type Pages = DebugOptions['pages'];
+
+/** The content of a page while the node is starting or quarantined. */
+const NOT_SERVING = { isServing: false };
+
+/** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {
   readonly metrics: Metrics;
   readonly checks: readonly Check[];
-  /** What /debug shows of the node. */
-  readonly pages: DebugParts['pages'];
+  /** The pages under /debug. */
+  readonly pages: Pages;
   readonly observe: Observer<Event>;
-  /** The node to read from; until then it is not ready, and its own figures are 0. */
+  /** Attaches the started node. Until then the node is not ready and its stats are 0. */
   watch(node: Node): void;
 }
 
 /**
- * Runs a node with an admin port beside it. The port opens BEFORE the node starts, so that one in use is a plain message
- * and costs nothing, and probes are answered while the node waits for others; it closes after the node.
+ * Runs a node with an admin port. The port opens BEFORE the node starts, so a port conflict fails early without side
+ * effects, and probes are answered while the node waits for its peers. The port closes after the node stops.
  */
 export async function withAdmin(options: {
   /** `host:port` of the admin port. */
@@ -38,17 +43,17 @@ export async function withAdmin(options: {
   readonly config: NodeConfig;
   readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages'>;
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'fail'>;
-  /** Undefined: plain. */
+  /** `undefined` if TLS is disabled. */
   readonly security?: ServerSecurity | undefined;
   readonly start: () => Promise<Running>;
 }): Promise<Running> {
   const { address, config, telemetry, context, security, start } = options;
   let isStopping = false;
   const checks = [...telemetry.checks, { name: 'not stopping', isPassed: () => !isStopping }];
-  const debug: DebugParts = {
+  const debug: DebugOptions = {
     pages: { ...telemetry.pages, config: () => configPage(config) },
     threshold: context.logThreshold,
-    inspection: new Inspection(context),
+    profiler: new Profiler(context),
     audit: eventLogger<AuditEvent>(context.log.component('audit')),
   };
   const admin = await AdminServer.start({ address, metrics: telemetry.metrics, checks, debug, onBug: context.fail, security });
@@ -69,21 +74,16 @@ export async function withAdmin(options: {
   }
 }
 
-type Pages = DebugParts['pages'];
-
-/** What a page says while there is no node to ask: it starts, or its data are quarantined. */
-const NOBODY = { isServing: false };
-
-/** What a StoreSvr shows of its inside. `server`: undefined until it serves. */
+/** The debug pages of a StoreSvr. `server` returns `undefined` until the store serves. */
 export function storePages(server: () => Pick<StoreServer, 'node' | 'status'> | undefined): Pages {
   return {
-    status: () => shownStatus(server()?.status()),
-    raft: () => shownRaft(server()?.node.raft),
-    routes: (slice) => shownRoutes(server()?.node.state.table(), slice),
+    status: () => statusPage(server()?.status()),
+    raft: () => raftPage(server()?.node.raft),
+    routes: (slice) => routingPage(server()?.node.state.table(), slice),
     sections: (slice) => {
       const { sections } = server()?.node.state ?? { sections: [] };
-      const lines = sliced(sections, slice).map(({ owner, epoch, base, maxSeq, next, handoff }, at) => ({
-        section: slice.from + at,
+      const rows = sliced(sections, slice).map(({ owner, epoch, base, maxSeq, next, handoff }, index) => ({
+        section: slice.from + index,
         owner: owner?.allocId,
         incarnation: owner?.incarnation,
         epoch: BigInt(epoch),
@@ -92,19 +92,19 @@ export function storePages(server: () => Pick<StoreServer, 'node' | 'status'> | 
         next: next?.allocId,
         handoffFrom: handoff?.from,
       }));
-      return { count: sections.length, sections: lines };
+      return { count: sections.length, sections: rows };
     },
   };
 }
 
-/** As storePages, of an AllocSvr: its sections are those that somebody asked for. */
+/** The debug pages of an AllocSvr. The sections page lists only sections that have received a request. */
 export function allocPages(server: () => Pick<AllocServer, 'node' | 'status'> | undefined): Pages {
   return {
-    status: () => shownStatus(server()?.status()),
-    routes: (slice) => shownRoutes(server()?.node.table, slice),
+    status: () => statusPage(server()?.status()),
+    routes: (slice) => routingPage(server()?.node.table, slice),
     sections: (slice) => {
       const opened = [...(server()?.node.opened ?? [])].sort((one, other) => one.section - other.section);
-      const lines = sliced(opened, slice).map((allocator) => ({
+      const rows = sliced(opened, slice).map((allocator) => ({
         section: allocator.section,
         epoch: BigInt(allocator.epoch),
         isOpen: allocator.isOpen,
@@ -115,12 +115,12 @@ export function allocPages(server: () => Pick<AllocServer, 'node' | 'status'> | 
         callsPerSecond: Math.round(allocator.callsPerSecond),
         residentUidCount: allocator.residentUidCount,
       }));
-      return { count: opened.length, sections: lines };
+      return { count: opened.length, sections: rows };
     },
   };
 }
 
-/** What is in effect, as the program has it: without secrets, and without paths. */
+/** The effective config, with secrets and paths redacted. */
 export function configPage(config: NodeConfig): object {
   const paths = pathsIn(keysOf(CONFIG_SCHEMAS[config.role]));
   const hide = (value: unknown, key = ''): unknown => {
@@ -137,14 +137,14 @@ function pathsIn(keys: readonly ConfigKey[]): ReadonlySet<string> {
   return new Set(keys.flatMap(({ name, type, below }) => (type === 'path' ? [name] : [...pathsIn(below)])));
 }
 
-function shownStatus(status: GetStatusResponse | undefined): object {
-  if (status === undefined) return NOBODY;
+function statusPage(status: GetStatusResponse | undefined): object {
+  if (status === undefined) return NOT_SERVING;
   const { role, ...rest } = status;
   return { isServing: true, ...rest, role: role?.$case, ...role?.value };
 }
 
-function shownRaft(raft: RaftCore | undefined): object {
-  if (raft === undefined) return NOBODY;
+function raftPage(raft: RaftCore | undefined): object {
+  if (raft === undefined) return NOT_SERVING;
   const { id, role, term, votedFor, leaderId, transferee, log, confState, uncommittedBytes, electionElapsed, electionTimeoutTicks } = raft;
   const isLeader = role === 'leader';
   return {
@@ -165,7 +165,7 @@ function shownRaft(raft: RaftCore | undefined): object {
     },
     confState,
     readsWaiting: raft.reads.size,
-    // Of others a leader knows more than anybody; elsewhere it is what was true once.
+    // Only the leader tracks progress; on other nodes it is stale.
     progress: !isLeader
       ? undefined
       : [...raft.progress].map(([peer, progress]) => ({
@@ -182,10 +182,10 @@ function shownRaft(raft: RaftCore | undefined): object {
   };
 }
 
-function shownRoutes(table: RoutingTable | undefined, { from, limit }: Slice): object {
-  if (table === undefined) return NOBODY;
+function routingPage(table: RoutingTable | undefined, { from, limit }: Slice): object {
+  if (table === undefined) return NOT_SERVING;
   const { version, geometry, allocs, stores } = table;
-  const runs = routeLinesOf(table, { fromSection: from, limit });
+  const runs = routeRowsOf(table, { fromSection: from, limit });
   return { version: versionToWire(version), geometry, allocs, stores, runCount: table.runs.length, runs };
 }
 

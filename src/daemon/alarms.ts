@@ -3,24 +3,32 @@ import { join } from 'node:path';
 import type { AllocEvent } from '../alloc/events.js';
 import { type Clock, every } from '../base/clock.js';
 import { type Observer, observeTypes } from '../base/observer.js';
-import type { AlarmBoard } from '../model/alarms.js';
+import type { ActiveAlarms } from '../model/alarms.js';
 import type { DiskUse } from '../store/api/admin-service.js';
 import type { StoreEvent } from '../store/events.js';
-import { type Room, roomAt } from '../telemetry/store-metrics.js';
+import { type DiskSpace, diskSpaceAt } from '../telemetry/store-metrics.js';
 
-/** Events of a StoreSvr that somebody must look at. */
-export function storeAlarms(alarms: AlarmBoard, clock: Clock): Observer<StoreEvent> {
+/**
+ * A shorter jump may only mean that the process was descheduled between two clock readings. The node has already
+ * handled it safely, so it raises no alarm.
+ */
+const JUMP_MIN_MS = 1_000;
+/** How often a store checks its free disk space. */
+export const DISK_CHECK_EVERY_MS = 10_000;
+const MIB = 1_048_576;
+const FREE_WARN_BYTES = 1_024 * MIB;
+const FREE_FAIL_BYTES = 256 * MIB;
+
+/** Raises alarms for the StoreSvr events that need an operator's attention. */
+export function storeAlarms(alarms: ActiveAlarms, clock: Clock): Observer<StoreEvent> {
   return observeTypes<StoreEvent>({
     stateDiffers: (event) =>
       alarms.raise('CORRUPT', `store ${event.from} holds another state after entry ${event.index}: 'seqctl endpoint hash' compares`, clock.wallMs()),
   });
 }
 
-/** A shorter jump, in ms, may be a process that was kept waiting between two readings of its clocks. The node was careful; nobody need be. */
-const JUMP_MIN_MS = 1_000;
-
-/** Events of an AllocSvr that somebody must look at. */
-export function allocAlarms(alarms: AlarmBoard, clock: Clock): Observer<AllocEvent> {
+/** Raises alarms for the AllocSvr events that need an operator's attention. */
+export function allocAlarms(alarms: ActiveAlarms, clock: Clock): Observer<AllocEvent> {
   return observeTypes<AllocEvent>({
     clockJumped: ({ kind, ms }) => {
       if (ms >= JUMP_MIN_MS) alarms.raise('CLOCK_JUMP', `a clock of this machine jumped (${kind}, ${Math.round(ms)}ms)`, clock.wallMs());
@@ -31,69 +39,92 @@ export function allocAlarms(alarms: AlarmBoard, clock: Clock): Observer<AllocEve
   });
 }
 
-/** How often the disk of a store is looked at, in ms. */
-export const LOOK_EVERY_MS = 10_000;
-
-interface Asked {
-  /** Undefined: it cannot be asked. */
-  readonly room: (folder: string) => Promise<Room | undefined>;
+interface DiskQueries {
+  /** Resolves to `undefined` if the file system cannot be queried. */
+  readonly space: (folder: string) => Promise<DiskSpace | undefined>;
   readonly bytesIn: (folder: string) => Promise<number>;
 }
 
 /**
- * Looks at the disk of a store while it runs. Raises NOSPACE each time that one which had room is found without, by the same measure as
- * `seqctl doctor`. One that cannot be asked raises nothing: a store whose disk is broken ends.
+ * Monitors a store's disk and raises NOSPACE each time free space drops below the threshold that `seqctl doctor` uses.
+ * A failed query raises no alarm, because a store with a broken disk exits anyway.
  */
-export class DiskWatch {
-  readonly #alarms: AlarmBoard;
+export class DiskMonitor {
+  readonly #alarms: ActiveAlarms;
   readonly #clock: Clock;
   readonly #folder: string;
-  readonly #ask: Asked;
-  readonly #end: () => void;
-  #use: DiskUse | undefined;
+  readonly #queries: DiskQueries;
+  readonly #stopTimer: () => void;
+  #usage: DiskUse | undefined;
   #isLow = false;
-  #isAsking = false;
+  #isChecking = false;
 
-  constructor(options: { readonly alarms: AlarmBoard; readonly clock: Clock; readonly folder: string }, ask: Asked = { room: roomAt, bytesIn }) {
+  constructor(
+    options: { readonly alarms: ActiveAlarms; readonly clock: Clock; readonly folder: string },
+    queries: DiskQueries = { space: diskSpaceAt, bytesIn },
+  ) {
     this.#alarms = options.alarms;
     this.#clock = options.clock;
     this.#folder = options.folder;
-    this.#ask = ask;
-    void this.#look();
-    this.#end = every(options.clock, LOOK_EVERY_MS, () => void this.#look());
+    this.#queries = queries;
+    void this.#check();
+    this.#stopTimer = every(options.clock, DISK_CHECK_EVERY_MS, () => void this.#check());
   }
 
-  /** As it was at the last look. Undefined: not known. */
-  get use(): DiskUse | undefined {
-    return this.#use;
+  /** The result of the last check. `undefined` if the usage is unknown. */
+  get usage(): DiskUse | undefined {
+    return this.#usage;
   }
 
-  end(): void {
-    this.#end();
+  stop(): void {
+    this.#stopTimer();
   }
 
-  async #look(): Promise<void> {
-    // A disk that hangs is asked once.
-    if (this.#isAsking) return;
-    this.#isAsking = true;
-    const [room, dataBytes] = await Promise.all([this.#ask.room(this.#folder), this.#ask.bytesIn(this.#folder)]);
-    this.#isAsking = false;
-    this.#use = room && { dataBytes, freeBytes: room.freeBytes };
-    if (room === undefined) return;
-    const { verdict, what } = judgeRoom(room, this.#folder);
+  async #check(): Promise<void> {
+    // Do not pile up queries on a disk that hangs.
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    const [space, dataBytes] = await Promise.all([this.#queries.space(this.#folder), this.#queries.bytesIn(this.#folder)]);
+    this.#isChecking = false;
+    this.#usage = space && { dataBytes, freeBytes: space.freeBytes };
+    if (space === undefined) return;
+    const { verdict, what } = checkDiskSpace(space, this.#folder);
     if (verdict !== 'ok' && !this.#isLow) this.#alarms.raise('NOSPACE', what, this.#clock.wallMs());
     this.#isLow = verdict !== 'ok';
   }
 }
 
-/** Of all files in a folder and below it. A file that goes while it is looked at takes no room; nor does a folder that cannot be read, such as `lost+found`. */
+export type DoctorResult = 'ok' | 'warn' | 'fail';
+
+/** The result of one diagnostic check. */
+export interface Finding {
+  readonly check: string;
+  readonly verdict: DoctorResult;
+  /** The observation, including measured values. */
+  readonly what: string;
+  /** The recommended action, or '' if none is needed. */
+  readonly todo: string;
+}
+
+export function checkDiskSpace({ freeBytes, sizeBytes }: { readonly freeBytes: number; readonly sizeBytes: number }, folder: string): Finding {
+  const check = 'disk space';
+  const what = `${Math.floor(freeBytes / MIB)} of ${Math.floor(sizeBytes / MIB)} MiB are free at ${folder}`;
+  const todo = 'free some disk space: a store exits as soon as a write fails';
+  if (freeBytes < FREE_FAIL_BYTES) return { check, verdict: 'fail', what, todo };
+  return freeBytes < FREE_WARN_BYTES ? { check, verdict: 'warn', what, todo } : { check, verdict: 'ok', what, todo: '' };
+}
+
+/**
+ * The total size of the files under a folder. Files deleted meanwhile and unreadable folders, such as `lost+found`,
+ * count as 0.
+ */
 export async function bytesIn(folder: string): Promise<number> {
   const sizeOf = (path: string): Promise<number> =>
     stat(path).then(
       ({ size }) => size,
       () => 0,
     );
-  // Not with `recursive`: one folder that cannot be read would hide all the others.
+  // With the `recursive` option, one unreadable folder would fail the whole listing.
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => []);
   const sizes = await Promise.all(
     entries.map(async (entry) => {
@@ -103,28 +134,4 @@ export async function bytesIn(folder: string): Promise<number> {
     }),
   );
   return sizes.reduce((sum, size) => sum + size, 0);
-}
-
-export type Verdict = 'ok' | 'warn' | 'fail';
-
-/** One thing that was looked at. */
-export interface Finding {
-  readonly check: string;
-  readonly verdict: Verdict;
-  /** What was seen, with its figures. */
-  readonly what: string;
-  /** '' when there is nothing to do. */
-  readonly todo: string;
-}
-
-const MIB = 1_048_576;
-const ROOM_WARN_BYTES = 1_024 * MIB;
-const ROOM_FAIL_BYTES = 256 * MIB;
-
-export function judgeRoom({ freeBytes, sizeBytes }: { readonly freeBytes: number; readonly sizeBytes: number }, folder: string): Finding {
-  const check = 'disk space';
-  const what = `${Math.floor(freeBytes / MIB)} of ${Math.floor(sizeBytes / MIB)} MiB are free at ${folder}`;
-  const todo = 'make room: a store ends at its first write that fails';
-  if (freeBytes < ROOM_FAIL_BYTES) return { check, verdict: 'fail', what, todo };
-  return freeBytes < ROOM_WARN_BYTES ? { check, verdict: 'warn', what, todo } : { check, verdict: 'ok', what, todo: '' };
 }

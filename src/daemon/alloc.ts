@@ -1,22 +1,22 @@
 import type { AllocEvent } from '../alloc/events.js';
 import { AllocServer } from '../alloc/server.js';
 import { optional } from '../base/errors.js';
-import { Notices, observeAll, type Observer } from '../base/observer.js';
+import { EventThrottle, observeAll, type Observer } from '../base/observer.js';
 import { SeqClient } from '../client/client.js';
 import type { AllocConfig } from '../config/config.js';
 import type { Backend } from '../gateway/endpoints.js';
 import { type GatewayEvent, HttpGateway } from '../gateway/server.js';
-import { AlarmBoard } from '../model/alarms.js';
-import { countedWire } from '../rpc/transport.js';
+import { ActiveAlarms } from '../model/alarms.js';
+import { withoutQuota } from '../rpc/transport.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
 import type { ProcessContext, Running } from './process.js';
-import { nodeSecurity, type NodeSecurity, servedBy } from './security.js';
+import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
-/** What happens all the time in a healthy AllocSvr is for debugging; what an operator has to hear of is more. */
+/** The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher. */
 export const ALLOC_LEVELS = {
   leaseRenewed: 'debug',
   maxSeqRaised: 'debug',
@@ -44,10 +44,13 @@ export const ALLOC_LEVELS = {
   fatal: 'fatal',
 } as const satisfies { readonly [Type in AllocEvent['type']]?: LogLevel };
 
-/** Composition root of an AllocSvr: puts it together with the clock, the dice and the log of its process. */
+/** A running AllocSvr, with the methods that its gateway needs. */
+interface RunningAlloc extends Running, Pick<Backend, 'table' | 'charge'> {}
+
+/** The composition root of an AllocSvr: wires it to the clock, randomness and log of the process. */
 export function serveAlloc(config: AllocConfig, context: ProcessContext): Promise<Running> {
   const security = nodeSecurity(config.tls, context);
-  return servedBy(security, () => serveWithAdmin(config, context, security));
+  return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 
 function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
@@ -78,10 +81,15 @@ function startWithGateway(config: AllocConfig, context: ProcessContext, security
   });
 }
 
-/** `telemetry`: undefined without an admin port, for what nobody can read is not measured. */
-async function startAlloc(config: AllocConfig, context: ProcessContext, { wire }: NodeSecurity, telemetry?: AllocTelemetry): Promise<RunningAlloc> {
+/** `telemetry` is `undefined` without an admin port, because the metrics could not be read anyway. */
+async function startAlloc(
+  config: AllocConfig,
+  context: ProcessContext,
+  { transport }: NodeSecurity,
+  telemetry?: AllocTelemetry,
+): Promise<RunningAlloc> {
   const logEvent = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
-  const alarms = new AlarmBoard();
+  const alarms = new ActiveAlarms();
   const observers = [logEvent, allocAlarms(alarms, context.clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
   const server = await AllocServer.start({
     alarms,
@@ -97,7 +105,7 @@ async function startAlloc(config: AllocConfig, context: ProcessContext, { wire }
     ...optional('dataDir', config.dataDir),
     clusterId: config.cluster,
     ...optional('incarnation', context.incarnation),
-    wire,
+    wire: transport,
     clock: context.clock,
     random: context.random,
     observe: observeAll(...observers),
@@ -108,32 +116,32 @@ async function startAlloc(config: AllocConfig, context: ProcessContext, { wire }
   return {
     address: server.address,
     table: () => server.node.table,
-    charge: (payer, cost) => server.charge(payer, cost),
+    charge: (quotaKey, cost) => server.charge(quotaKey, cost),
     stop: () => server.drainAndStop(),
   };
 }
 
-/** An AllocSvr that serves. */
-export interface RunningAlloc extends Running, Pick<Backend, 'table' | 'charge'> {}
-
-export interface WithGatewayOptions {
+interface WithGatewayOptions {
   /** `host:port` of the gateway. */
   readonly address: string;
   readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail'>;
-  readonly security: Pick<NodeSecurity, 'wire' | 'callers'>;
+  readonly security: Pick<NodeSecurity, 'transport' | 'callers'>;
   readonly observe: Observer<GatewayEvent>;
-  /** Given the gateway once it listens. */
+  /** Called once the gateway listens. */
   readonly watch: (gateway: HttpGateway) => void;
-  /** Given the client that it calls with. */
+  /** Called with the gateway's internal client. */
   readonly watchClient: (client: SeqClient) => void;
-  /** Starts the AllocSvr behind it. */
+  /** Starts the AllocSvr behind the gateway. */
   readonly start: () => Promise<RunningAlloc>;
 }
 
 /**
- * Runs an AllocSvr with an HTTP gateway beside it. The gateway listens BEFORE the node starts, so that a port in use is a plain message and costs
- * nothing, and closes AFTER the node has: load balancers learn late that a node is leaving, and other AllocSvrs have its uids by then. It calls as a client does, for a uid may be another owner's: with
- * the certificate of its node, whose role may take numbers, once it has found that its own caller may.
+ * Runs an AllocSvr with an HTTP gateway. The gateway listens BEFORE the node starts, so a port conflict fails early
+ * without side effects. It closes AFTER the node stops, because load balancers are slow to notice a drain; by then
+ * other AllocSvrs own the node's uids.
+ *
+ * A uid may belong to another owner, so the gateway calls through an ordinary client. It authorizes the HTTP caller
+ * first, then uses the node's certificate, whose role may take numbers.
  */
 export async function withGateway({ address, context, security, observe, watch, watchClient, start }: WithGatewayOptions): Promise<Running> {
   const { clock, random, log } = context;
@@ -142,17 +150,17 @@ export async function withGateway({ address, context, security, observe, watch, 
   log.write('info', 'gatewayListening', { address: gateway.address });
   try {
     const running = await start();
-    const client = SeqClient.lazy({ endpoints: [running.address], clock, random, wire: countedWire(security.wire) });
-    const violations = new Notices({ clock });
+    const client = SeqClient.lazy({ endpoints: [running.address], clock, random, wire: withoutQuota(security.transport) });
+    const violations = new EventThrottle({ clock });
     client.on('monotonicityViolation', (violation) =>
-      violations.tell((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),
+      violations.emit((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),
     );
     watchClient(client);
     gateway.serve({ client, table: running.table, charge: running.charge });
     return {
       address: running.address,
       stop: async () => {
-        gateway.leave();
+        gateway.drain();
         await running.stop();
         await gateway.untilQuiet();
         await gateway.stop();

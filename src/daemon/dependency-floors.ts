@@ -3,26 +3,31 @@ import { createRequire } from 'node:module';
 import { hasCode } from '../base/errors.js';
 import { RefusedError } from './exit.js';
 
-/** A version below which this program must not serve, for what others could do to it. */
-export interface DependencyFloor {
+/** The minimum version of a dependency. Older versions have known vulnerabilities, so a node refuses to start with them. */
+interface MinimumVersion {
   readonly name: string;
-  /** What it is found through, from this program on. Empty: it is Node itself. */
+  /** The chain of packages through which seqsvr depends on it. Empty for Node itself. */
   readonly path: readonly string[];
   readonly least: string;
   readonly why: string;
 }
 
 /**
- * package.json asks for more; but a lockfile of the project around this one, or an override in it, has the last word.
- * Raised when an advisory says so.
+ * package.json requires newer versions, but the lockfile or overrides of an enclosing project take precedence. Update
+ * these when a security advisory requires it.
  */
-export const DEPENDENCY_FLOORS: readonly DependencyFloor[] = [
-  { name: 'node', path: [], least: '20.19.0', why: 'older ones lack what this program uses, and end by HTTP/2 CONTINUATION frames (CVE-2024-27983)' },
+export const MINIMUM_VERSIONS: readonly MinimumVersion[] = [
+  {
+    name: 'node',
+    path: [],
+    least: '20.19.0',
+    why: 'older versions lack required features and can be crashed by HTTP/2 CONTINUATION frames (CVE-2024-27983)',
+  },
   {
     name: '@grpc/grpc-js',
     path: ['@grpc/grpc-js'],
     least: '1.14.4',
-    why: 'a malformed request ends the server (CVE-2026-48068), a malformed compressed message either side (CVE-2026-48069)',
+    why: 'a malformed request crashes the server (CVE-2026-48068), a malformed compressed message crashes either side (CVE-2026-48069)',
   },
   {
     name: 'protobufjs',
@@ -33,35 +38,35 @@ export const DEPENDENCY_FLOORS: readonly DependencyFloor[] = [
 ];
 
 export interface DependencyFinding {
-  readonly floor: DependencyFloor;
-  /** Undefined: it is not installed, so nothing of it can do harm. */
+  readonly floor: MinimumVersion;
+  /** `undefined` if the package is not installed, which is safe. */
   readonly version: string | undefined;
   readonly isHighEnough: boolean;
 }
 
-/** How each floor stands. */
-export function dependencyFindings(versionOf: (floor: DependencyFloor) => string | undefined = installedVersion): DependencyFinding[] {
-  return DEPENDENCY_FLOORS.map((floor) => {
+/** Compares each installed version with its minimum. */
+export function dependencyFindings(versionOf: (floor: MinimumVersion) => string | undefined = installedVersion): DependencyFinding[] {
+  return MINIMUM_VERSIONS.map((floor) => {
     const version = versionOf(floor);
     return { floor, version, isHighEnough: version === undefined || isAtLeast(version, floor.least) };
   });
 }
 
-/** Throws RefusedError, with every version and its rule, unless all of them will do. */
+/** Throws RefusedError listing every dependency that is too old, and why. */
 export function requireDependencies(findings = dependencyFindings()): void {
-  const bad = findings.filter(({ isHighEnough }) => !isHighEnough);
-  if (bad.length === 0) return;
-  const lines = bad.map(({ floor, version }) => `${floor.name} must be at least ${floor.least}, got ${version}: ${floor.why}`);
+  const outdated = findings.filter(({ isHighEnough }) => !isHighEnough);
+  if (outdated.length === 0) return;
+  const lines = outdated.map(({ floor, version }) => `${floor.name} must be at least ${floor.least}, got ${version}: ${floor.why}`);
   throw new RefusedError(
-    `${lines.join('\n')}\nupdate it where seqsvr is installed: npm ls ${bad.map(({ floor }) => floor.name).join(' ')} shows what holds it back`,
+    `${lines.join('\n')}\nupdate it where seqsvr is installed: npm ls ${outdated.map(({ floor }) => floor.name).join(' ')} shows what holds it back`,
   );
 }
 
-/** Of whole versions; what comes before one ('1.14.4-rc.1') is below it. */
+/** `least` must be a release version. A prerelease such as '1.14.4-rc.1' is lower than its release. */
 export function isAtLeast(version: string, least: string): boolean {
-  const [is, wanted] = [partsOf(version), partsOf(least)];
-  for (const [at, part] of wanted.entries()) {
-    const own = is[at] ?? 0;
+  const [actual, wanted] = [partsOf(version), partsOf(least)];
+  for (const [index, part] of wanted.entries()) {
+    const own = actual[index] ?? 0;
     if (own !== part) return own > part;
   }
   return !version.includes('-');
@@ -74,7 +79,7 @@ function partsOf(version: string): number[] {
     .map(Number);
 }
 
-function installedVersion({ path }: DependencyFloor): string | undefined {
+function installedVersion({ path }: MinimumVersion): string | undefined {
   if (path.length === 0) return process.versions.node;
   let from: string = import.meta.url;
   for (const name of path) {

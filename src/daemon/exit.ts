@@ -1,19 +1,22 @@
-import { type ErrorCode, messageOf, SeqError } from '../base/errors.js';
-import { DamageError, SnapshotDamageError } from '../store/storage/errors.js';
+import { type ErrorCode, hasCode, messageOf, SeqError } from '../base/errors.js';
+import { CorruptionError, SnapshotCorruptionError } from '../store/storage/errors.js';
 
-/** What the shell learns. Part of the interface: scripts depend on it. */
+/** The process exit codes. They are a public interface: scripts depend on them. */
 export const EXIT = { ok: 0, failed: 1, usage: 2, unreachable: 3, unhealthy: 4, unsafe: 5, denied: 6, interrupted: 130 } as const;
 
-/** What was asked for is not done, for safety: nobody confirmed it, or it is not what it seems. Nothing was changed. */
+/** A request was refused for safety, because it was not confirmed or failed a safety check. Nothing was changed. */
 export class RefusedError extends Error {
   override readonly name = 'RefusedError';
 }
 
-/** What another system failed to do, such as a Redis that is imported from. Its message says all there is: advice about a cluster of ours would mislead. */
-export class OtherSystemError extends SeqError {
+/**
+ * A failure of an external system, such as the Redis of an import. It gets no advice, because advice about the seqsvr
+ * cluster would mislead.
+ */
+export class ExternalSystemError extends SeqError {
   override with(options: Parameters<SeqError['with']>[0]): SeqError {
     const { code, message, cause, definite } = super.with(options);
-    return new OtherSystemError(code, message, { cause, definite });
+    return new ExternalSystemError(code, message, { cause, definite });
   }
 }
 
@@ -33,15 +36,18 @@ const EXIT_OF: Readonly<Record<ErrorCode, number>> = {
   CLOSED: EXIT.unreachable,
 };
 
-/** What to do next, where the error itself does not say so. */
+/** The suggested next step for each error code. */
 const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
   UNAVAILABLE: "is the cluster running? 'npm start' starts one here; --endpoints names another; 'seqctl cluster status' shows its health",
   TIMEOUT: "try a longer --timeout; 'seqctl cluster status' shows the cluster's health",
-  OUT_OF_RANGE: 'this uid can have no more numbers; use another uid',
+  OUT_OF_RANGE: 'this uid has run out of numbers; use another uid',
   RESOURCE_EXHAUSTED: 'try again in a moment',
   WOULD_LOSE_QUORUM: "bring other stores up first; 'seqctl member list' shows them, and when they are lost for good: 'seqsvr store recover --help'",
-  PROTOCOL: 'is it a seqsvr of the same version that answers there?',
+  PROTOCOL: 'is the server at that address a seqsvr of the same version?',
 };
+
+/** The maximum length of a cause chain, which guards against cycles. */
+const CAUSES_MAX = 8;
 
 export function exitCodeOf(error: unknown): number {
   if (error instanceof RefusedError) return EXIT.unsafe;
@@ -49,8 +55,10 @@ export function exitCodeOf(error: unknown): number {
 }
 
 /**
- * What, why, what to do. A stack trace only for whoever asked for it. `changes`: what a command that takes no numbers may
- * have changed without knowing it, and where to look. `request`: what the audit trail of the nodes calls it.
+ * Formats an error for the terminal: what failed, why, and what to do.
+ * - `debug` adds stack traces.
+ * - `changes` describes what a command that takes no numbers may have changed, and how to check.
+ * - `request` is the request's id in the audit trail.
  */
 export function explain(
   error: unknown,
@@ -67,7 +75,7 @@ export function explain(
   return lines.join('\n');
 }
 
-/** `error CODE: message`. */
+/** Formats an error as `error CODE: message`. */
 export function headline(error: unknown): string {
   return `error${nameOf(error)}: ${messageOf(error)}`;
 }
@@ -75,45 +83,55 @@ export function headline(error: unknown): string {
 function nameOf(error: unknown): string {
   if (error instanceof RefusedError) return ' refused';
   if (error instanceof SeqError) return ` ${error.code}`;
-  return error instanceof DamageError || error instanceof SnapshotDamageError ? ` ${error.name}` : '';
+  return error instanceof CorruptionError || error instanceof SnapshotCorruptionError ? ` ${error.name}` : '';
 }
 
-function adviceOn(error: unknown): string | undefined {
-  // It says itself what to do.
-  if (SeqError.is(error, 'UNAVAILABLE') && error.message.startsWith('cannot listen on')) return undefined;
-  if (error instanceof OtherSystemError) return undefined;
-  const onWire = adviceOnWire(error);
-  if (onWire !== undefined) return onWire;
-  if (error instanceof SeqError) return ADVICE[error.code === 'TIMEOUT' && isForNobodyListens(error) ? 'UNAVAILABLE' : error.code];
-  if (error instanceof RefusedError) return undefined;
-  if (error instanceof DamageError) return 'keep a copy of the data directory; OPERATIONS.md says how the node comes back';
-  if (error instanceof SnapshotDamageError) return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
-  // What the system refuses, such as a write to a full disk, says all there is to know.
-  if (error instanceof Error && 'syscall' in error) return undefined;
-  return 'this may be a bug; --debug shows where it happened';
-}
-
-/** Who was asked last. Undefined: nobody was. */
+/** The endpoint that was called last. `undefined` if none was called. */
 function endpointOf(error: unknown): string | undefined {
   return error instanceof Error ? chainOf(error).flatMap((cause) => (SeqError.is(cause) ? (cause.endpoint ?? []) : []))[0] : undefined;
 }
 
-/** One side spoke TLS and the other did not, as far as the words of the connection tell: more time would not have helped. */
-function adviceOnWire(error: unknown): string | undefined {
+function adviceOn(error: unknown): string | undefined {
+  // A failure to listen carries its own advice.
+  if (isListenFailure(error)) return undefined;
+  if (error instanceof ExternalSystemError) return undefined;
+  const onTls = tlsAdvice(error);
+  if (onTls !== undefined) return onTls;
+  if (error instanceof SeqError) return ADVICE[error.code === 'TIMEOUT' && isConnectionRefused(error) ? 'UNAVAILABLE' : error.code];
+  if (error instanceof RefusedError) return undefined;
+  if (error instanceof CorruptionError) return 'keep a copy of the data directory; OPERATIONS.md explains how to recover the node';
+  if (error instanceof SnapshotCorruptionError) return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
+  // A failed system call, such as a write to a full disk, needs no explanation.
+  if (error instanceof Error && 'syscall' in error) return undefined;
+  return 'this may be a bug; --debug shows where it happened';
+}
+
+/** Whether a server could not resolve or bind its own address. A failed gRPC call, in contrast, names an endpoint. */
+function isListenFailure(error: unknown): boolean {
+  if (!SeqError.is(error, 'UNAVAILABLE') || endpointOf(error) !== undefined) return false;
+  return chainOf(error).some((cause) => 'syscall' in cause && (cause.syscall === 'listen' || cause.syscall === 'getaddrinfo'));
+}
+
+/** Recognises that only one side uses TLS, in which case a longer timeout would not help. */
+function tlsAdvice(error: unknown): string | undefined {
   if (!SeqError.is(error, 'UNAVAILABLE') && !SeqError.is(error, 'TIMEOUT')) return undefined;
-  const words = chainOf(error)
+  // grpc-js reports connection failures only as text.
+  const messages = chainOf(error)
     .map(({ message }) => message)
     .join('\n');
-  if (/wrong version number|before secure TLS/.test(words))
-    return "does that port speak TLS at all? else leave --ca out, or give --ca '' when a context or SEQSVR_CA says it";
-  if (/ECONNRESET|Protocol error|Failed to connect/.test(words))
-    return 'somebody listens there and hung up: does the port speak TLS? then give --ca, --cert and --key; else the node may be starting or stopping';
+  if (/wrong version number|before secure TLS/.test(messages))
+    return "does that port speak TLS at all? if not, leave --ca out, or give --ca '' to override a context or SEQSVR_CA";
+  if (/ECONNRESET|Protocol error|Failed to connect/.test(messages))
+    return 'the server closed the connection: does the port speak TLS? then give --ca, --cert and --key; otherwise the node may be starting or stopping';
   return undefined;
 }
 
-/** The time ended, but more of it would not have helped: the last endpoint asked refused the connection. */
-function isForNobodyListens(error: SeqError): boolean {
-  return chainOf(error).some((cause) => SeqError.is(cause, 'UNAVAILABLE') && cause.message.includes('ECONNREFUSED'));
+/** Whether the last endpoint refused the connection, in which case a longer timeout would not help. */
+function isConnectionRefused(error: SeqError): boolean {
+  const chain = chainOf(error);
+  if (chain.some((cause) => hasCode(cause, 'ECONNREFUSED'))) return true;
+  // grpc-js discards the socket's error and keeps only its text.
+  return chain.some((cause) => SeqError.is(cause, 'UNAVAILABLE') && cause.message.includes('ECONNREFUSED'));
 }
 
 function withCauses(error: Error): string {
@@ -122,12 +140,9 @@ function withCauses(error: Error): string {
     .join('\n');
 }
 
-/** How many causes are looked at: a chain that loops must not print for ever. */
-const CAUSES_MAX = 8;
-
-/** The error, its cause, the cause of that, and so on. */
+/** Lists the error and its causes, outermost first. */
 function chainOf(error: Error): Error[] {
   const chain: Error[] = [];
-  for (let at: unknown = error; chain.length < CAUSES_MAX && at instanceof Error; at = at.cause) chain.push(at);
+  for (let current: unknown = error; chain.length < CAUSES_MAX && current instanceof Error; current = current.cause) chain.push(current);
   return chain;
 }

@@ -3,59 +3,61 @@ import { runInNewContext } from 'node:vm';
 import { type Clock, every } from '../base/clock.js';
 import { eventLoopActiveMs } from '../base/event-loop.js';
 
-/** How often a node looks whether it has time to tidy up, in ms. */
-export const TIDY_EVERY_MS = 60_000;
-/** It has none when it was busy for more than this share of that time: then V8 collects by itself. */
+/** How often a node checks whether it is idle enough to collect garbage. */
+export const IDLE_CHECK_EVERY_MS = 60_000;
+/** A node that was busy for more than this share of the interval is not idle; V8 then collects by itself. */
 const BUSY_SHARE_MAX = 0.2;
 
 /**
- * The heap of this process may grow to three times what was alive when V8 last marked it. Call it first of all.
+ * Lets the heap grow to three times its live size at the last marking. Call this first in a process.
  *
- * V8 counts the buffers that frames are received and sent in to that growth, though the next collection of young garbage frees them. By its own measure, 1.6
- * times in a process as small as this, 256 operations a frame fill the difference ten times a second, and each time all of the heap is marked. Figures:
- * docs/performance.md.
+ * V8 counts frame buffers as heap growth, although the next young collection frees them. With V8's default factor (1.6
+ * for a small process), frames of 256 operations reach the limit ten times a second, and each time V8 marks the whole
+ * heap. See docs/performance.md for measurements.
  */
 export function setUpHeap(): void {
-  // Read whenever V8 works out the next limit, so it holds in a process that runs already, however that was started.
+  // V8 reads the flag whenever it computes the next limit, so setting it in a running process works.
   setFlagsFromString('--heap-growing-percent=200');
 }
 
 /**
- * Gives back what a node no longer needs, such as the memory of clients that left or of a heap snapshot. V8 collects when the heap has grown, and that of a
- * node that has little to do does not grow: without this the garbage of its busiest hour would stay for days. The returned function ends it.
+ * Frees memory that an idle node no longer needs, such as that of departed clients or a heap snapshot. V8 collects only
+ * when the heap grows, so an idle node would otherwise keep the garbage of its busiest hour for days. Returns a
+ * function that stops the timer.
  */
-export function tidyWhenIdle({
+export function collectWhenIdle({
   clock,
   activeMs = eventLoopActiveMs,
-  collect = collectInSteps,
+  collect = collectIncrementally,
 }: {
   readonly clock: Clock;
-  /** How long the process was busy since it started, in ms. */
+  /** Returns the total time that the process has been busy. */
   readonly activeMs?: () => number;
   readonly collect?: () => void;
 }): () => void {
   let lastMs = activeMs();
-  return every(clock, TIDY_EVERY_MS, () => {
+  return every(clock, IDLE_CHECK_EVERY_MS, () => {
     const busyMs = activeMs() - lastMs;
     lastMs += busyMs;
-    if (busyMs <= TIDY_EVERY_MS * BUSY_SHARE_MAX) collect();
+    if (busyMs <= IDLE_CHECK_EVERY_MS * BUSY_SHARE_MAX) collect();
   });
 }
 
 let collectYoung: (() => void) | undefined;
 
 /**
- * Has V8 mark the whole heap in small steps between other work: a full collection at once would stop a node for longer than its calls may wait. V8 begins
- * that after a collection of the young generation when the heap is near its limit, and under this flag whatever its size; the flag is unset at once.
+ * Starts incremental marking of the whole heap. A stop-the-world collection would pause the node for longer than calls
+ * may wait. V8 normally starts marking after a young collection only if the heap is near its limit; the flag, set just
+ * for this moment, removes that condition.
  */
-export function collectInSteps(): void {
+export function collectIncrementally(): void {
   collectYoung ??= youngCollector();
   setFlagsFromString('--stress-incremental-marking');
   collectYoung();
   setFlagsFromString('--no-stress-incremental-marking');
 }
 
-/** V8 has the function only in contexts that are made under this flag. */
+/** V8 exposes gc() only in contexts that are created while the flag is set. */
 function youngCollector(): () => void {
   setFlagsFromString('--expose-gc');
   const collect: unknown = runInNewContext("() => gc({ type: 'minor' })");

@@ -3,102 +3,14 @@ import type { AuditEvent } from '../rpc/auth/audit.js';
 import type { StoreEvent } from '../store/events.js';
 import type { Log, LogLevel } from '../telemetry/log.js';
 
-/** What docs/events.md says of a line, and what the compiler holds everybody to who writes it. */
-interface LineDoc {
-  readonly level: LogLevel;
-  readonly when: string;
-  /** Beside time, level, node, component, event and msg, which every line has. */
-  readonly fields: readonly string[];
+/** The typed log of a process. Its own write() logs under the `process` component. */
+export interface NodeLog extends ComponentLog<'process'> {
+  component(name: EventComponent): Log;
+  component<Component extends keyof LineDocs>(name: Component): ComponentLog<Component>;
 }
 
-/** Every line that a node writes by hand, by component: one that is not here, or has other fields, does not compile. What comes as events is in log-events.ts. */
-export const LINE_DOCS = {
-  process: {
-    processStarting: { level: 'info', when: 'Its config is read and fine.', fields: ['role', 'config', 'pid'] },
-    settingDoubted: {
-      level: 'warn',
-      when: 'A value of the config file hardly means what it says. It counts as it always did, for this node has data already, or needs none: correct the file.',
-      fields: ['at', 'key', 'rule'],
-    },
-    grpcServedPlainly: {
-      level: 'warn',
-      when: 'The installed grpc-js, `found`, has its own things elsewhere than the version that this program was tested with. The node serves, without what `leftOut` names; `npm install @grpc/grpc-js@VERSION` with the tested one ends it.',
-      fields: ['found', 'tested', 'leftOut'],
-    },
-    adminListening: { level: 'info', when: 'The admin port answers.', fields: ['address'] },
-    gatewayListening: { level: 'info', when: 'The HTTP gateway answers.', fields: ['address'] },
-    monotonicityViolated: {
-      level: 'error',
-      when: 'The client in the HTTP gateway got a number that is not above one whose call had returned before, `earlier`, or one that came twice. Look at it at once.',
-      fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
-    },
-    processReady: { level: 'info', when: 'The node serves.', fields: ['address', 'pid'] },
-    processStopping: { level: 'info', when: 'It was asked to stop, by a signal or its supervisor.', fields: ['signal'] },
-    processStopped: { level: 'info', when: 'It stopped cleanly.', fields: [] },
-    processFailed: { level: 'fatal', when: 'It ends at once: a bug, a storage error, or what it cannot start with.', fields: ['error'] },
-    hangupIgnored: {
-      level: 'info',
-      when: 'The terminal of whoever started it was closed, and it runs on: it was started without one, as nohup does it.',
-      fields: [],
-    },
-    logLinesLost: {
-      level: 'warn',
-      when: 'So many lines could not be written before the last one: a full disk, a closed terminal, or a pipe that nobody reads.',
-      fields: ['count'],
-    },
-    tracingFailed: {
-      level: 'warn',
-      when: 'The OpenTelemetry SDK in this process threw. Spans may be missing, and nothing else is; told once in the life of the process.',
-      fields: ['error'],
-    },
-    quarantined: {
-      level: 'error',
-      when: 'The data of this StoreSvr cannot be believed: it serves its status and nothing else.',
-      fields: ['reason', 'sinceUnixMs'],
-    },
-    quarantineNotNoted: { level: 'error', when: 'The disk did not even take the note that says so; the process ends.', fields: ['error'] },
-    rejoining: { level: 'warn', when: 'It was told to put those data aside, and comes back as a new member.', fields: [] },
-  },
-  arbiter: {
-    arbiterHeld: {
-      level: 'warn',
-      when: 'The arbiter gives nothing away, for too many AllocSvrs fell silent at once. Told again while it lasts.',
-      fields: ['why'],
-    },
-    arbiterGoesOn: { level: 'warn', when: 'It goes on.', fields: ['why'] },
-  },
-  security: {
-    certificateReplaced: { level: 'info', when: 'New certificate files were taken over.', fields: ['cert', 'endsAt', 'endsInMs'] },
-    certificateRefused: { level: 'error', when: 'New files are no good; the old ones stay in use.', fields: ['cert', 'reason'] },
-    certificatePassedOver: {
-      level: 'error',
-      when: 'Part of `ca` or `cert` could not be read when the node started. Who has a certificate of a root that was passed over is not let in.',
-      fields: ['ca', 'cert', 'reason'],
-    },
-    certificateEndsSoon: { level: 'warn', when: 'A certificate ends within 14 days.', fields: ['cert', 'endsAt', 'days'] },
-    tokensReplaced: { level: 'info', when: 'A new token file was taken over.', fields: ['file', 'count'] },
-    tokensRefused: { level: 'error', when: 'A new token file is no good; the old tokens stay in use.', fields: ['file', 'reason'] },
-    handshakeRefused: { level: 'debug', when: 'A TLS connection was refused.', fields: ['port', 'reason'] },
-  },
-  supervisor: {
-    workerServes: { level: 'info', when: 'A worker serves.', fields: ['worker', 'pid'] },
-    workerGone: { level: 'error', when: 'A worker ended by itself.', fields: ['worker', 'how', 'restartInMs'] },
-    deathReported: {
-      level: 'info',
-      when: 'The StoreSvrs know that this run has ended: nobody waits for its lease.',
-      fields: ['allocId', 'incarnation', 'tookMs'],
-    },
-    deathNotReported: { level: 'warn', when: 'They could not be told; its lease is waited out.', fields: ['allocId', 'incarnation', 'error'] },
-  },
-} as const satisfies Readonly<Record<string, Readonly<Record<string, LineDoc>>>>;
-
-type LineDocs = typeof LINE_DOCS;
-type DocOf<Component extends keyof LineDocs, Event extends keyof LineDocs[Component]> = LineDocs[Component][Event] extends infer Doc extends LineDoc
-  ? Doc
-  : never;
-
-/** The log of one component, which writes the lines that are documented for it. */
-export interface Voice<Component extends keyof LineDocs> {
+/** The log of one component. It accepts only the lines documented for that component. */
+export interface ComponentLog<Component extends keyof LineDocs> {
   write<Event extends keyof LineDocs[Component] & string>(
     level: DocOf<Component, Event>['level'],
     event: Event,
@@ -106,19 +18,23 @@ export interface Voice<Component extends keyof LineDocs> {
   ): void;
 }
 
-/** Components whose lines are events: `log-events.ts` has them. */
+/** The components whose lines come from node events. */
 type EventComponent = 'store' | 'alloc' | 'audit';
 
-/** The log of a process, as the program writes it: by itself it speaks of the process. */
-export interface NodeLog extends Voice<'process'> {
-  component(name: EventComponent): Log;
-  component<Component extends keyof LineDocs>(name: Component): Voice<Component>;
+/** The entry of a log line in docs/events.md. The compiler checks every write against it. */
+interface LineDoc extends EventDoc<string> {
+  readonly level: LogLevel;
 }
 
-/** What docs/events.md says of one event of the log. */
+type LineDocs = typeof LINE_DOCS;
+type DocOf<Component extends keyof LineDocs, Event extends keyof LineDocs[Component]> = LineDocs[Component][Event] extends infer Doc extends LineDoc
+  ? Doc
+  : never;
+
+/** The entry of a node event in docs/events.md. */
 interface EventDoc<Field> {
   readonly when: string;
-  /** Beside time, level, node, component, event and msg, which every line has. */
+  /** The fields in addition to time, level, node, component, event and msg, which every line has. */
   readonly fields: readonly Field[];
 }
 
@@ -126,127 +42,238 @@ type DocsOf<Event extends { readonly type: string }> = {
   readonly [Type in Event['type']]: EventDoc<Exclude<keyof Extract<Event, { readonly type: Type }>, 'type'>>;
 };
 
-/** Every event of a StoreSvr (component `store`): the compiler asks for one that is new. */
+/**
+ * The log lines that the daemon writes directly, by component. Writing an unlisted line, or different fields, does not
+ * compile. Lines that come from node events are listed further down.
+ */
+export const LINE_DOCS = {
+  process: {
+    processStarting: { level: 'info', when: 'The config file was loaded and is valid.', fields: ['role', 'config', 'pid'] },
+    settingDoubted: {
+      level: 'warn',
+      when: 'A value in the config file is probably a mistake. The node uses it as written, because it already has data or needs none. Correct the file.',
+      fields: ['at', 'key', 'rule'],
+    },
+    grpcServedPlainly: {
+      level: 'warn',
+      when: 'The internals of the installed grpc-js (`found`) differ from those of the tested version. The node serves without the features in `leftOut`. To fix this, run `npm install @grpc/grpc-js@VERSION` with the tested version.',
+      fields: ['found', 'tested', 'leftOut'],
+    },
+    adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
+    gatewayListening: { level: 'info', when: 'The HTTP gateway is listening.', fields: ['address'] },
+    monotonicityViolated: {
+      level: 'error',
+      when: "The HTTP gateway's client received a duplicate number, or a number that is not above the result of an already completed call (`earlier`). Investigate immediately.",
+      fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
+    },
+    processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },
+    processStopping: { level: 'info', when: 'A signal or the supervisor asked the node to stop.', fields: ['signal'] },
+    processStopped: { level: 'info', when: 'The node stopped cleanly.', fields: [] },
+    processFailed: { level: 'fatal', when: 'The process is exiting because of a bug, a storage error or a startup failure.', fields: ['error'] },
+    hangupIgnored: {
+      level: 'info',
+      when: 'The node ignored SIGHUP because it was started without a terminal, as under nohup.',
+      fields: [],
+    },
+    logLinesLost: {
+      level: 'warn',
+      when: 'Log lines were lost because of a full disk, a closed terminal or a pipe that was not being read.',
+      fields: ['count'],
+    },
+    tracingFailed: {
+      level: 'warn',
+      when: 'The OpenTelemetry SDK threw an error. Spans may be missing; nothing else is affected. Logged once per process.',
+      fields: ['error'],
+    },
+    quarantined: {
+      level: 'error',
+      when: "The store's data is corrupt. The store serves only its status.",
+      fields: ['reason', 'sinceUnixMs'],
+    },
+    quarantineNotNoted: { level: 'error', when: 'The quarantine note could not be written to disk. The process exits.', fields: ['error'] },
+    rejoining: {
+      level: 'warn',
+      when: "At an operator's request, the store set its corrupt data aside and is rejoining as a new member.",
+      fields: [],
+    },
+  },
+  arbiter: {
+    arbiterHeld: {
+      level: 'warn',
+      when: 'The arbiter stopped reassigning sections because too many AllocSvrs went silent at once. Repeated while this lasts.',
+      fields: ['why'],
+    },
+    arbiterGoesOn: { level: 'warn', when: 'The arbiter resumed reassigning sections.', fields: ['why'] },
+  },
+  security: {
+    certificateReplaced: { level: 'info', when: 'Changed certificate files were loaded.', fields: ['cert', 'endsAt', 'endsInMs'] },
+    certificateRefused: {
+      level: 'error',
+      when: 'The changed certificate files are invalid. The previous certificates stay in use.',
+      fields: ['cert', 'reason'],
+    },
+    certificatePassedOver: {
+      level: 'error',
+      when: 'Part of `ca` or `cert` was unreadable at startup and was skipped. Certificates signed by a skipped CA are rejected.',
+      fields: ['ca', 'cert', 'reason'],
+    },
+    certificateEndsSoon: { level: 'warn', when: 'A certificate expires within 14 days.', fields: ['cert', 'endsAt', 'days'] },
+    tokensReplaced: { level: 'info', when: 'The changed token file was loaded.', fields: ['file', 'count'] },
+    tokensRefused: { level: 'error', when: 'The changed token file is invalid. The previous tokens stay in use.', fields: ['file', 'reason'] },
+    handshakeRefused: { level: 'debug', when: 'A TLS connection was refused.', fields: ['port', 'reason'] },
+  },
+  supervisor: {
+    workerServes: { level: 'info', when: 'A restarted worker is serving.', fields: ['worker', 'pid'] },
+    workerGone: { level: 'error', when: 'A worker exited unexpectedly.', fields: ['worker', 'how', 'restartInMs'] },
+    deathReported: {
+      level: 'info',
+      when: 'The stores were notified that this incarnation exited, so the arbiter need not wait for its lease to expire.',
+      fields: ['allocId', 'incarnation', 'tookMs'],
+    },
+    deathNotReported: {
+      level: 'warn',
+      when: 'The stores could not be notified of an exit. The arbiter waits for the lease to expire.',
+      fields: ['allocId', 'incarnation', 'error'],
+    },
+  },
+} as const satisfies Readonly<Record<string, Readonly<Record<string, LineDoc>>>>;
+
+/** The events of a StoreSvr (component `store`). The compiler requires an entry for each. */
 export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
-  roleChanged: { when: 'Its Raft role, its term or the leader that it knows changed.', fields: ['role', 'term', 'leaderId'] },
-  leaderReady: { when: 'It leads and has applied an entry of its own term: it may answer reads and plan.', fields: ['term'] },
+  roleChanged: { when: "The store's Raft role, term or known leader changed.", fields: ['role', 'term', 'leaderId'] },
+  leaderReady: { when: 'The leader applied an entry of its own term, so it can now serve reads and run the arbiter.', fields: ['term'] },
   confChanged: { when: 'The members of the Raft group changed.', fields: ['index', 'confState'] },
-  snapshotInstalled: { when: 'A snapshot took the place of its log and state.', fields: ['index', 'term'] },
-  snapshotUnreadable: { when: 'What a peer sent as a snapshot cannot be read; it was not taken.', fields: [`from`, 'index'] },
-  written: { when: 'One synced write of the log is on disk.', fields: ['entryCount', 'tookMs'] },
+  snapshotInstalled: { when: "A snapshot replaced the store's log and state.", fields: ['index', 'term'] },
+  snapshotUnreadable: { when: 'A snapshot from a peer was unreadable and was discarded.', fields: [`from`, 'index'] },
+  written: { when: 'A write to the Raft log was synced to disk.', fields: ['entryCount', 'tookMs'] },
   diskStalled: {
-    when: 'The oldest write under way is older than an election timeout; a leader hands leadership over.',
+    when: 'A write has been pending for longer than an election timeout. A leader transfers its leadership.',
     fields: ['forMs', 'isLeader'],
   },
-  lateTick: { when: 'The event loop was late for a tick of Raft.', fields: ['lateMs'] },
-  started: { when: 'It serves, with the data that it found.', fields: ['nodeUuid', 'lastIndex', 'appliedIndex'] },
-  peerUp: { when: 'A stream to a peer is open.', fields: ['peerId', 'lane'] },
+  lateTick: { when: 'A Raft tick ran late because the event loop was delayed.', fields: ['lateMs'] },
+  started: { when: 'The store loaded its data and is serving.', fields: ['nodeUuid', 'lastIndex', 'appliedIndex'] },
+  peerUp: { when: 'A stream to a peer opened.', fields: ['peerId', 'lane'] },
   peerDown: { when: 'A stream to a peer broke, or could not be opened.', fields: ['peerId', 'lane', 'why'] },
-  peerSlow: { when: 'The stream to a peer is full: messages are dropped until it reads again.', fields: ['peerId', 'lane'] },
+  peerSlow: { when: 'The stream to a peer is full. Messages are dropped until the peer reads again.', fields: ['peerId', 'lane'] },
   peerDropped: {
-    when: 'Messages to a peer were not sent; told at once, then at most once a minute with how many.',
+    when: 'Messages to a peer were dropped. Logged immediately, then at most once a minute with a count.',
     fields: ['peerId', 'lane', 'why', 'count'],
   },
-  peerRefused: { when: 'A peer, or a stream of it, was not believed; told as above.', fields: ['nodeId', 'reason', 'why', 'count'] },
-  badMessage: { when: 'A message of a believed peer broke a rule and was dropped; told as above.', fields: ['peerId', 'why', 'count'] },
-  snapshotRefused: { when: 'A snapshot of a peer was not what it should be; told as above.', fields: ['peerId', 'why', 'count'] },
-  snapshotSending: { when: 'A member that is far behind gets a snapshot.', fields: ['peerId', 'index', 'totalBytes'] },
-  snapshotSent: { when: 'It has that snapshot.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'tookMs'] },
-  snapshotFailed: { when: 'It does not, and Raft will try again.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'why'] },
-  snapshotReceived: { when: 'A snapshot came whole and as offered, and goes to Raft.', fields: ['peerId', 'index', 'totalBytes'] },
-  backupSent: { when: 'An operator has a snapshot of the cluster.', fields: ['index', 'totalBytes', 'takenAtMs'] },
-  removedFromCluster: { when: 'A member says that the cluster has removed this node: it stops.', fields: ['by'] },
+  peerRefused: { when: 'A peer or one of its streams was rejected. Throttled like `peerDropped`.', fields: ['nodeId', 'reason', 'why', 'count'] },
+  badMessage: {
+    when: 'An accepted peer sent an invalid message, which was dropped. Throttled like `peerDropped`.',
+    fields: ['peerId', 'why', 'count'],
+  },
+  snapshotRefused: { when: 'A snapshot from a peer failed validation. Throttled like `peerDropped`.', fields: ['peerId', 'why', 'count'] },
+  snapshotSending: { when: 'The leader began sending a snapshot to a member that is far behind.', fields: ['peerId', 'index', 'totalBytes'] },
+  snapshotSent: { when: 'A snapshot was delivered to a member.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'tookMs'] },
+  snapshotFailed: { when: 'A snapshot could not be delivered. Raft will retry.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'why'] },
+  snapshotReceived: { when: 'A snapshot was received, verified and passed to Raft.', fields: ['peerId', 'index', 'totalBytes'] },
+  backupSent: { when: 'An operator downloaded a snapshot of the cluster.', fields: ['index', 'totalBytes', 'takenAtMs'] },
+  removedFromCluster: { when: 'A member reported that this store was removed from the cluster. The store stops.', fields: ['by'] },
   settingIgnored: {
-    when: 'The config file says something that was fixed at the founding, and otherwise; the founding counts.',
+    when: 'The config file differs from a setting that was fixed at bootstrap. The committed value applies.',
     fields: ['setting', 'committed', 'configured'],
   },
-  initialised: { when: 'The cluster was founded.', fields: ['clusterId', 'sectionCount'] },
-  allocRegistered: { when: 'A run of an AllocSvr registered; former runs of it are over.', fields: ['allocId', 'incarnation', 'address'] },
-  memberKnown: { when: 'The data directory and the address of a member were committed.', fields: ['nodeId', 'nodeUuid', 'peerAddress'] },
-  memberAdded: { when: 'A member was added, as a learner.', fields: ['nodeId', 'name', 'nodeUuid'] },
-  memberPromoted: { when: 'A learner has a vote now.', fields: ['nodeId'] },
-  memberReplacing: { when: 'One joint change: `nodeId` votes and `oldId` leaves.', fields: ['nodeId', 'oldId'] },
-  memberRemoved: { when: 'A member was removed; its data directory never counts again.', fields: ['nodeId'] },
+  initialised: { when: 'The cluster was bootstrapped.', fields: ['clusterId', 'sectionCount'] },
+  allocRegistered: {
+    when: 'A new incarnation of an AllocSvr registered and superseded its earlier incarnations.',
+    fields: ['allocId', 'incarnation', 'address'],
+  },
+  memberKnown: { when: "A member's data directory id and address were committed.", fields: ['nodeId', 'nodeUuid', 'peerAddress'] },
+  memberAdded: { when: 'A member was added as a learner.', fields: ['nodeId', 'name', 'nodeUuid'] },
+  memberPromoted: { when: 'A learner was promoted to voter.', fields: ['nodeId'] },
+  memberReplacing: { when: 'A joint configuration change makes `nodeId` a voter and removes `oldId`.', fields: ['nodeId', 'oldId'] },
+  memberRemoved: { when: 'A member was removed. Its data directory can never be used again.', fields: ['nodeId'] },
   stateDiffers: {
-    when: 'Another replica holds another state after the same entry, and it is not clear who is wrong: an alarm.',
+    when: 'Another replica has a different state at the same log index, and it is unclear which is wrong. An alarm is raised.',
     fields: [`from`, 'index'],
   },
-  levelRaised: { when: 'The level of the cluster rose: programs that do not know it are refused from now on.', fields: ['level', 'reason'] },
-  levelHeld: { when: 'An operator keeps the level of the cluster where it is.', fields: ['reason'] },
-  levelReleased: { when: 'The level of the cluster may rise again.', fields: ['reason'] },
-  allocDraining: { when: 'An AllocSvr gives its sections away and gets no more.', fields: ['allocId', 'incarnation'] },
-  sectionsAssigned: { when: 'Sections got an owner, by decision of the arbiter.', fields: ['sectionCount', 'reason', 'version'] },
-  movePlanned: { when: 'Sections are to move; their owner serves on until it hands them over.', fields: ['sectionCount', 'reason', 'version'] },
-  sectionsReleased: { when: 'An owner gave sections back.', fields: ['allocId', 'releasedCount', 'refusedCount'] },
-  commandRefused: { when: 'An entry of the log was refused by the state machine; nothing changed.', fields: ['command', 'code', 'why'] },
+  levelRaised: { when: 'The cluster level was raised. Versions that do not support it are rejected from now on.', fields: ['level', 'reason'] },
+  levelHeld: { when: 'An operator put the cluster level on hold.', fields: ['reason'] },
+  levelReleased: { when: 'The hold was lifted, so the cluster level may rise again.', fields: ['reason'] },
+  allocDraining: { when: 'An AllocSvr is draining: it hands off its sections and receives no new ones.', fields: ['allocId', 'incarnation'] },
+  sectionsAssigned: { when: 'The arbiter assigned sections to an owner.', fields: ['sectionCount', 'reason', 'version', 'cause'] },
+  movePlanned: {
+    when: 'The arbiter planned to move sections. Their owner keeps serving them until the handoff.',
+    fields: ['sectionCount', 'reason', 'version', 'cause'],
+  },
+  sectionsReleased: { when: 'An owner released sections.', fields: ['allocId', 'releasedCount', 'refusedCount'] },
+  commandRefused: { when: 'The state machine rejected a log entry. The state is unchanged.', fields: ['command', 'code', 'why'] },
 };
 
-/** Every event of an AllocSvr (component `alloc`). `leftOutCount`: repeats that were not told since the last one that was. */
+/** The events of an AllocSvr (component `alloc`). `leftOutCount` counts the repeats suppressed since the last line. */
 export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
-  registered: { when: 'The StoreSvrs know this run.', fields: ['clusterId', 'incarnation'] },
-  registerFailed: { when: 'They could not be reached, or refused; it is tried again.', fields: ['error'] },
+  registered: { when: 'This incarnation registered with the stores.', fields: ['clusterId', 'incarnation'] },
+  registerFailed: { when: 'The stores were unreachable or rejected the registration. The AllocSvr retries.', fields: ['error'] },
   leaseRenewed: { when: 'The lease was renewed.', fields: ['leftMs', 'tookMs'] },
-  renewalFailed: { when: 'A renewal failed; `leftMs` are left of the lease.', fields: ['error', 'leftMs', 'leftOutCount'] },
-  leaseLost: { when: 'The lease is over: nothing is served until another one comes.', fields: [] },
-  leaseRegained: { when: 'It has a lease again.', fields: ['afterMs'] },
+  renewalFailed: { when: 'A renewal failed. The lease expires in `leftMs`.', fields: ['error', 'leftMs', 'leftOutCount'] },
+  leaseLost: { when: 'The lease expired. The AllocSvr stops serving until a renewal succeeds.', fields: [] },
+  leaseRegained: { when: 'The AllocSvr holds a lease again.', fields: ['afterMs'] },
   renewalsSpedUp: {
-    when: 'The committed lease is too short for the configured pace of renewals: they are sent this often instead.',
+    when: "The cluster's lease is too short for the configured renewal interval. The AllocSvr renews every `everyMs` instead.",
     fields: ['leaseMs', 'everyMs'],
   },
   clockJumped: {
-    when: 'One clock of this machine moved without the others: nothing is served until a renewal that was sent after it is answered.',
+    when: "One of this machine's clocks jumped relative to the others. The AllocSvr stops serving until a renewal sent after the jump succeeds.",
     fields: ['kind', 'ms'],
   },
   eventLoopLagged: {
-    when: 'The event loop was blocked for longer than the lease margin, or the process paused: as above.',
+    when: 'The event loop was blocked, or the process paused, for longer than the lease margin. Handled like `clockJumped`.',
     fields: ['ms', 'leftOutCount'],
   },
-  watchEnded: { when: 'The stream of new tables ended; it is opened again.', fields: ['error', 'leftOutCount'] },
-  tableAdopted: { when: 'A newer routing table is in use.', fields: ['version', 'lostCount', 'ownedCount'] },
-  maxSeqRaised: { when: 'A raise of a section was committed.', fields: ['section', 'epoch', 'maxSeq', 'tookMs'] },
-  raiseFailed: { when: 'A request for raises failed; it is tried again.', fields: ['sectionCount', 'error', 'leftOutCount'] },
-  raiseRefused: { when: 'A raise was refused: the section is not its own any more.', fields: ['section', 'epoch', 'error'] },
+  watchEnded: { when: 'The stream of routing table updates ended. The AllocSvr reopens it.', fields: ['error', 'leftOutCount'] },
+  tableAdopted: { when: 'The AllocSvr switched to a newer routing table.', fields: ['version', 'lostCount', 'ownedCount'] },
+  maxSeqRaised: { when: "A raise of a section's max_seq was committed.", fields: ['section', 'epoch', 'maxSeq', 'tookMs'] },
+  raiseFailed: { when: 'A raise request failed. The AllocSvr retries.', fields: ['sectionCount', 'error', 'leftOutCount'] },
+  raiseRefused: { when: 'A raise was rejected because the AllocSvr no longer owns the section.', fields: ['section', 'epoch', 'error'] },
   windowEmpty: {
-    when: 'A call found the window empty and waits for a raise: in steady state this never happens.',
+    when: 'A call found the window empty and is waiting for a raise. This does not happen in steady state.',
     fields: ['section', 'epoch', 'leftOutCount'],
   },
   floorAboveCurrent: {
-    when: 'A caller has seen a higher number than this owner handed out: a lie, or a second owner somewhere. Look at it at once.',
+    when: 'A caller reported a higher number than this owner has handed out. Either the caller is wrong or the section has a second owner. Investigate immediately.',
     fields: ['section', 'epoch', 'floor', 'current', 'leftOutCount'],
   },
   handoffInstalled: {
-    when: 'The counters of a section came from its former owner as they were: no uid jumps.',
+    when: "A section's exact counters arrived from its previous owner, so no uid jumps.",
     fields: ['section', 'epoch', `from`, 'pageCount', 'tookMs'],
   },
   handoffFellBack: {
-    when: 'They were not to be had: every uid of the section goes on above the highest number that was handed out in it.',
+    when: "A section's counters were unavailable. Each of its uids continues above the highest number handed out in the section.",
     fields: ['section', 'epoch', `from`, 'tookMs'],
   },
-  handoffBroken: { when: 'A stream of counters from another AllocSvr broke; it is tried again.', fields: ['address', 'error', 'leftOutCount'] },
-  countersSaved: { when: 'A clean stop with nobody to take over: the counters are in a file.', fields: ['sectionCount', 'bytes'] },
-  countersFound: { when: 'A former run left counters in its file.', fields: ['sectionCount'] },
+  handoffBroken: { when: 'A handoff stream from another AllocSvr broke. The receiver retries.', fields: ['address', 'error', 'leftOutCount'] },
+  countersSaved: { when: 'The AllocSvr stopped cleanly without a successor and saved its counters to a file.', fields: ['sectionCount', 'bytes'] },
+  countersFound: { when: 'The AllocSvr found counters that an earlier incarnation had saved.', fields: ['sectionCount'] },
   countersNotSaved: {
-    when: 'Counters are in no file: the uids of these sections go on above the highest number of each.',
+    when: "The counters could not be saved. Each uid of these sections continues above its section's highest number.",
     fields: ['sectionCount', 'why'],
   },
   storesNotSaved: {
-    when: 'Where the stores are now could not be written down: the next start begins with those of the config file.',
+    when: 'The current store addresses could not be saved. The next start uses the addresses in the config file.',
     fields: ['why'],
   },
-  countersRefused: { when: 'That file cannot be believed, and uids will jump; or it could not be removed, which does no harm.', fields: ['why'] },
-  ownershipConfirmed: { when: 'One round for STRICT calls was answered.', fields: ['callCount', 'sectionCount', 'tookMs'] },
-  confirmationFailed: { when: 'Such a round failed, and the calls that waited for it.', fields: ['callCount', 'error', 'leftOutCount'] },
-  sectionsSealed: { when: 'Sections were sealed: nothing of their epochs is handed out any more.', fields: ['sectionCount'] },
-  sectionsReleased: { when: 'They were given back, or to their successors.', fields: ['releasedCount', 'refusedCount'] },
-  drainFailed: { when: 'The StoreSvrs could not be told that it is about to stop.', fields: ['error'] },
-  releaseFailed: { when: 'Sections could not be given back; it is tried again.', fields: ['error', 'leftOutCount'] },
-  fatal: { when: 'This run must not go on: the process ends.', fields: ['error'] },
+  countersRefused: {
+    when: 'The counters file is invalid, so uids will jump. Also logged if the file could not be deleted, which is harmless.',
+    fields: ['why'],
+  },
+  ownershipConfirmed: { when: 'The stores confirmed ownership for a round of STRICT calls.', fields: ['callCount', 'sectionCount', 'tookMs'] },
+  confirmationFailed: {
+    when: 'An ownership confirmation failed, and so did the STRICT calls that waited for it.',
+    fields: ['callCount', 'error', 'leftOutCount'],
+  },
+  sectionsSealed: { when: 'Sections were sealed. No more numbers are handed out in their current epochs.', fields: ['sectionCount'] },
+  sectionsReleased: { when: 'Sections were released, to their successors if they have any.', fields: ['releasedCount', 'refusedCount'] },
+  drainFailed: { when: 'The AllocSvr could not notify the stores that it is draining.', fields: ['error'] },
+  releaseFailed: { when: 'Sections could not be released. The AllocSvr retries.', fields: ['error', 'leftOutCount'] },
+  fatal: { when: 'This incarnation cannot continue safely. The process exits.', fields: ['error'] },
 };
 
-/** What somebody did on their own word (component `audit`). */
+/** The record of administrative actions (component `audit`). */
 export const AUDIT_EVENT_DOCS: DocsOf<AuditEvent> = {
   audit: {
-    when: 'A call that changes the cluster on somebody’s word is over, or was denied.',
+    when: 'An administrative call that changes the cluster completed or was denied.',
     fields: ['method', 'who', 'role', `from`, 'request', 'arguments', 'outcome', 'details'],
   },
 };

@@ -7,36 +7,37 @@ import { EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
 import type { NodeLog } from './log-lines.js';
 import { hasTerminal } from './signals.js';
 
-/** Set by the dev supervisor in its children. */
+/** The variable that a supervisor sets in its children. */
 export const SUPERVISED_ENV = 'SEQSVR_SUPERVISED';
-/** The incarnation of an AllocSvr, as its supervisor fixed it when it spawned the process. */
+/** The variable with the incarnation that the supervisor chose for an AllocSvr. */
 export const INCARNATION_ENV = 'SEQSVR_INCARNATION';
-/** How long a clean stop may take, in ms; after it the process ends anyway. A kill -9 loses nothing, so this is courtesy. */
+/** How long a graceful stop may take before the process exits anyway. Even kill -9 loses no data. */
 export const STOP_LIMIT_MS = 25_000;
-/** A child that does not end by itself is killed this long after it was asked to, in ms: it has its own limit before. */
+/** How long a supervisor waits for a stopping child before killing it. The child's own limit expires first. */
 export const KILL_AFTER_MS = STOP_LIMIT_MS + 2_000;
-/** The same for a supervisor, whose children stop together, each within its limit. */
+/** The stop limit of a supervisor, whose children stop in parallel. */
 export const SUPERVISOR_STOP_LIMIT_MS = KILL_AFTER_MS + 2_000;
 /**
- * A SIGTERM to the whole process group (a service manager, `timeout`) reaches stores and AllocSvrs at once. A supervised
- * store waits this long for its supervisor's word, in ms, so that the AllocSvrs can give their sections back first.
+ * How long a supervised store delays a SIGTERM while waiting for its supervisor's stop message. A signal to the whole
+ * process group (from a service manager or `timeout`) reaches all nodes at once, and the AllocSvrs need the stores to
+ * release their sections.
  */
 export const GROUP_GRACE_MS = 3_000;
 
-/** What a composition root gets from the process it runs in. */
+/** The services that the process provides to a composition root. */
 export interface ProcessContext {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: NodeLog;
-  /** Of that log. */
+  /** The adjustable log level of `log`. */
   readonly logThreshold: LogThreshold;
-  /** Of an AllocSvr: fixed by the supervisor that spawned this process. Absent: it draws its own. */
+  /** The incarnation chosen by the supervisor. If absent, an AllocSvr picks its own. */
   readonly incarnation?: Incarnation | undefined;
-  /** Ends the process at once: for a storage error, a broken invariant, an incarnation that was superseded. */
+  /** Exits immediately, for example after a storage error, a broken invariant or a superseded incarnation. */
   readonly fail: (error: unknown) => never;
 }
 
-/** A node that serves. */
+/** A running node. */
 export interface Running {
   /** `host:port` that clients or AllocSvrs dial. */
   readonly address: string;
@@ -44,56 +45,59 @@ export interface Running {
   stop(): Promise<void>;
 }
 
-/** How a supervisor asks a child to stop, over the IPC channel. */
+/** The IPC message with which a supervisor stops a child. */
 export interface StopMessage {
   readonly type: 'stop';
 }
 
-/** What a child tells its supervisor over the IPC channel. */
+/** The IPC message with which a child reports that it is serving. */
 export interface ReadyMessage {
   readonly type: 'ready';
   readonly address: string;
 }
 
-export interface ProcessOptions {
+interface ProcessOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: NodeLog;
   readonly logThreshold: LogThreshold;
-  /** The process itself; tests bring a stand-in. */
+  /** The real process, or a fake in tests. */
   readonly host: ProcessHost;
   readonly serve: (context: ProcessContext) => Promise<Running>;
-  /** Others need this node to stop cleanly themselves: a store, for the AllocSvrs that give their sections back. */
+  /** Other nodes need this node for their own graceful stop, as AllocSvrs need a store to release their sections. */
   readonly isNeededByOthers?: boolean;
-  /** How long a clean stop may take, in ms. Default STOP_LIMIT_MS. */
+  /** How long a graceful stop may take. Defaults to STOP_LIMIT_MS. */
   readonly stopLimitMs?: number;
 }
 
-/** What the life cycle needs of `process`. */
+/** The parts of `process` that the life cycle uses. */
 export interface ProcessHost {
   readonly isSupervised: boolean;
-  /** It was started at a terminal, whose end is its own. */
+  /** The process was started from a terminal and stops when that terminal closes. */
   readonly hasTerminal: boolean;
   readonly incarnation?: Incarnation | undefined;
   /** False once the supervisor is gone. */
   isConnected(): boolean;
   on(event: 'SIGTERM' | 'SIGINT' | 'SIGHUP' | 'disconnect', handle: () => void): void;
   on(event: 'uncaughtException' | 'unhandledRejection', handle: (error: unknown) => void): void;
-  /** What the supervisor says. */
+  /** Receives the supervisor's messages. */
   on(event: 'message', handle: (message: unknown) => void): void;
   send(message: ReadyMessage): void;
-  /** One line to stderr, for people; written before it returns. */
-  talk(line: string): void;
+  /** Writes one human-readable line to stderr, synchronously. */
+  printError(line: string): void;
   exit(code: number): never;
 }
 
 /**
- * Runs one node until a signal stops it, and with it the process: the promise never resolves.
- * SIGTERM or SIGINT: stop within `stopLimitMs`, then exit 0; a second one cuts. SIGHUP: the same for a process that was started at a terminal;
- * any other runs on, as under nohup. Any uncaught error: exit 1 at once.
- * Supervised: the supervisor says over IPC when to stop; SIGINT and SIGHUP are its business, SIGTERM counts once, and
- * without a supervisor the process ends at once.
- * Rejects with what `serve` rejected with: nothing ran yet, so the command explains it.
+ * Runs one node until the process exits, so the promise never resolves.
+ * - SIGTERM or SIGINT stops the node within `stopLimitMs` and exits with 0. A second signal exits immediately.
+ * - SIGHUP does the same if the process has a terminal. Otherwise it is ignored, as under nohup.
+ * - An uncaught error exits immediately with 1.
+ *
+ * A supervised process stops on its supervisor's IPC message or the first SIGTERM, ignores SIGINT and SIGHUP, and exits
+ * immediately if the supervisor dies.
+ *
+ * Rejects if `serve` rejects. Nothing is running at that point, so the command reports the error.
  */
 export async function runProcess({
   clock,
@@ -110,9 +114,9 @@ export async function runProcess({
 
   const fail = (error: unknown): never => {
     log.write('fatal', 'processFailed', { error });
-    // The line above is for machines; whoever looks at a terminal or at the end of a log reads this one.
-    host.talk(headline(error));
-    // A node that must not run again says so also when it served before: whoever starts it again would do so for ever.
+    // The JSON line above is for programs. This line is for an operator reading the terminal or the end of the log.
+    host.printError(headline(error));
+    // A refusal keeps its exit code even after startup; otherwise a service manager would restart the node forever.
     return host.exit(error instanceof RefusedError || (error instanceof SeqError && running === undefined) ? exitCodeOf(error) : EXIT.failed);
   };
   const stop = (signal: string): void => {
@@ -129,8 +133,33 @@ export async function runProcess({
 
   host.on('uncaughtException', fail);
   host.on('unhandledRejection', fail);
-  // A supervised process hears of each stop once: repeats come from a signal to the whole group.
+  // A supervised process ignores repeated stop requests, which come from a signal to the whole process group.
   const stopOnce = (reason: string): void => (isStopping ? undefined : stop(reason));
+  listenForStop({ host, clock, log, isNeededByOthers }, { stop, stopOnce });
+
+  const started = await serve({ clock, random, log, logThreshold, fail, incarnation: host.incarnation });
+  running = started;
+  log.write('info', 'processReady', { address: started.address, pid: process.pid });
+  host.send({ type: 'ready', address: started.address });
+  return new Promise(() => undefined);
+}
+
+export const systemProcess: ProcessHost = {
+  isSupervised: process.env[SUPERVISED_ENV] === '1',
+  hasTerminal: hasTerminal(),
+  incarnation: process.env[SUPERVISED_ENV] === '1' && process.env[INCARNATION_ENV] ? parseIncarnation(process.env[INCARNATION_ENV]) : undefined,
+  isConnected: () => process.connected,
+  on: (event: string, handle: (error: unknown) => void) => void process.on(event, handle),
+  send: (message) => void process.send?.(message, undefined, undefined, onSent),
+  printError: (line) => void process.stderr.write(`${line}\n`),
+  exit: (code) => process.exit(code),
+};
+
+/** Translates signals and the supervisor's messages into stop requests, as described at runProcess(). */
+function listenForStop(
+  { host, clock, log, isNeededByOthers }: Required<Pick<ProcessOptions, 'host' | 'clock' | 'log' | 'isNeededByOthers'>>,
+  { stop, stopOnce }: Readonly<Record<'stop' | 'stopOnce', (reason: string) => void>>,
+): void {
   host.on('SIGTERM', () => {
     if (!host.isSupervised) return stop('SIGTERM');
     if (isNeededByOthers) clock.after(GROUP_GRACE_MS, () => stopOnce('SIGTERM'));
@@ -145,33 +174,16 @@ export async function runProcess({
   if (host.isSupervised) {
     host.on('disconnect', () => host.exit(EXIT.failed));
     host.on('message', (message) => (isStopMessage(message) ? stopOnce('supervisor') : undefined));
-    // The supervisor may have died before the line above.
+    // The supervisor may have died before the 'disconnect' handler was installed.
     if (!host.isConnected()) host.exit(EXIT.failed);
   }
-
-  const started = await serve({ clock, random, log, logThreshold, fail, incarnation: host.incarnation });
-  running = started;
-  log.write('info', 'processReady', { address: started.address, pid: process.pid });
-  host.send({ type: 'ready', address: started.address });
-  return new Promise(() => undefined);
 }
 
 function isStopMessage(message: unknown): message is StopMessage {
   return typeof message === 'object' && message !== null && 'type' in message && message.type === 'stop';
 }
 
-export const systemProcess: ProcessHost = {
-  isSupervised: process.env[SUPERVISED_ENV] === '1',
-  hasTerminal: hasTerminal(),
-  incarnation: process.env[SUPERVISED_ENV] === '1' && process.env[INCARNATION_ENV] ? parseIncarnation(process.env[INCARNATION_ENV]) : undefined,
-  isConnected: () => process.connected,
-  on: (event: string, handle: (error: unknown) => void) => void process.on(event, handle),
-  send: (message) => void process.send?.(message, undefined, undefined, onSent),
-  talk: (line) => void process.stderr.write(`${line}\n`),
-  exit: (code) => process.exit(code),
-};
-
-/** A message that cannot be sent means that the supervisor is gone; 'disconnect' says so too and ends the process. */
+/** A failed send means that the supervisor is gone. The 'disconnect' handler then exits the process. */
 function onSent(error: Error | null): void {
-  if (error !== null) process.stderr.write(`the supervisor did not hear that this node is ready: ${messageOf(error)}\n`);
+  if (error !== null) process.stderr.write(`could not notify the supervisor that this node is ready: ${messageOf(error)}\n`);
 }

@@ -4,29 +4,72 @@ import type { AuditEvent } from '../rpc/auth/audit.js';
 import { Authenticator, type TokenLookup } from '../rpc/auth/authenticator.js';
 import type { TlsIdentity } from '../rpc/auth/tls.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
-import { nodeWire, type Wire } from '../rpc/transport.js';
+import { nodeTransport, type Transport } from '../rpc/transport.js';
 import { eventLogger } from '../telemetry/log.js';
 import type { NodeLog } from './log-lines.js';
 import type { Running } from './process.js';
-import { firstEndOf, followTls } from './tls-files.js';
-import { followTokens } from './token-file.js';
+import { earliestExpiryMs, watchTlsFiles } from './tls-files.js';
+import { watchTokenFile } from './token-file.js';
 
-/** What a node speaks with, on each side. */
+/** The transports and credentials of a node. */
 export interface NodeSecurity {
-  /** Its port for callers, and what it dials but peers. */
-  readonly wire: Wire;
-  /** Between stores. */
-  readonly peerWire: Wire;
-  /** For ports that are not gRPC. Undefined: they are plain. */
+  /** The transport for the service port and for all outgoing calls except those to peers. */
+  readonly transport: Transport;
+  /** The transport between stores. */
+  readonly peerTransport: Transport;
+  /** The security settings of the HTTP ports. `undefined` if TLS is disabled. */
   readonly callers: ServerSecurity | undefined;
-  /** Seconds that are left of each certificate, as it is now: 'listen' and 'peerListen' are its own, 'listen_roots' and 'peerListen_roots' whom it believes. */
+  /**
+   * Returns the seconds until each certificate expires. 'listen' and 'peerListen' are the node's own certificates;
+   * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts.
+   */
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
-  /** Follows the files no more. */
+  /** Stops watching the certificate and token files. */
   readonly close: () => void;
 }
 
-/** Starts a node, and follows its files until it has stopped. */
-export async function servedBy(security: NodeSecurity, start: () => Promise<Running>): Promise<Running> {
+/** Loads the files of `tls` and watches them until closed. Throws INVALID_ARGUMENT if one is unreadable or invalid. */
+export function nodeSecurity(tls: TlsConfig | undefined, { clock, log: nodeLog }: { readonly clock: Clock; readonly log: NodeLog }): NodeSecurity {
+  const log = nodeLog.component('security');
+  const audit = eventLogger<AuditEvent>(nodeLog.component('audit'));
+  if (tls === undefined) {
+    const plain = nodeTransport({ audit });
+    return { transport: plain, peerTransport: plain, callers: undefined, certificatesLeft: () => ({}), close: () => undefined };
+  }
+  const closers: (() => void)[] = [];
+  const tokens = tls.tokens === undefined ? undefined : track(watchTokenFile(tls.tokens, { clock, log })).lookup;
+  const callers = securityOf('listen', tls, tokens);
+  const transport = transportOf(callers);
+  const peers = tls.peer === undefined ? undefined : securityOf('peerListen', tls.peer, undefined);
+  const peerTransport = peers === undefined ? transport : transportOf(peers);
+  const certificatesLeft = (): Readonly<Record<string, number>> => ({
+    ...secondsLeft('listen', callers.identity, clock),
+    ...(peers === undefined ? {} : secondsLeft('peerListen', peers.identity, clock)),
+  });
+  return { transport, callers, peerTransport, certificatesLeft, close: () => closers.forEach((close) => close()) };
+
+  function track<Watcher extends { readonly close: () => void }>(watcher: Watcher): Watcher {
+    closers.push(watcher.close);
+    return watcher;
+  }
+
+  function securityOf(port: string, files: TlsFiles, lookup: TokenLookup | undefined): ServerSecurity {
+    return {
+      identity: track(watchTlsFiles(files, { clock, log })).identity,
+      // With a token file, a caller may present a token instead of a certificate.
+      isCertificateRequired: lookup === undefined,
+      authenticator: new Authenticator(lookup),
+      onRefused: (reason) => log.write('debug', 'handshakeRefused', { port, reason }),
+    };
+  }
+
+  function transportOf(security: ServerSecurity): Transport {
+    return nodeTransport({ dial: { identity: security.identity }, serve: security, audit });
+  }
+}
+
+/** Starts a node, and closes `security` when the node stops or fails to start. */
+export async function withSecurity(security: NodeSecurity, start: () => Promise<Running>): Promise<Running> {
   try {
     const running = await start();
     return {
@@ -45,47 +88,7 @@ export async function servedBy(security: NodeSecurity, start: () => Promise<Runn
   }
 }
 
-/** Throws INVALID_ARGUMENT when a file of `tls` cannot be read or used. Follows the files until it is closed. */
-export function nodeSecurity(tls: TlsConfig | undefined, { clock, log: whole }: { readonly clock: Clock; readonly log: NodeLog }): NodeSecurity {
-  const log = whole.component('security');
-  const audit = eventLogger<AuditEvent>(whole.component('audit'));
-  if (tls === undefined) {
-    const plain = nodeWire({ audit });
-    return { wire: plain, peerWire: plain, callers: undefined, certificatesLeft: () => ({}), close: () => undefined };
-  }
-  const followed: (() => void)[] = [];
-  const tokens = tls.tokens === undefined ? undefined : kept(followTokens(tls.tokens, { clock, log })).lookup;
-  const callers = securityOf('listen', tls, tokens);
-  const wire = wireOf(callers);
-  const peers = tls.peer === undefined ? undefined : securityOf('peerListen', tls.peer, undefined);
-  const peerWire = peers === undefined ? wire : wireOf(peers);
-  const certificatesLeft = (): Readonly<Record<string, number>> => ({
-    ...secondsLeft('listen', callers.identity, clock),
-    ...(peers === undefined ? {} : secondsLeft('peerListen', peers.identity, clock)),
-  });
-  return { wire, callers, peerWire, certificatesLeft, close: () => followed.forEach((close) => close()) };
-
-  function kept<Followed extends { readonly close: () => void }>(one: Followed): Followed {
-    followed.push(one.close);
-    return one;
-  }
-
-  function securityOf(port: string, files: TlsFiles, lookup: TokenLookup | undefined): ServerSecurity {
-    return {
-      identity: kept(followTls(files, { clock, log })).identity,
-      // Who comes without one shows a token.
-      isCertificateRequired: lookup === undefined,
-      authenticator: new Authenticator(lookup),
-      onRefused: (reason) => log.write('debug', 'handshakeRefused', { port, reason }),
-    };
-  }
-
-  function wireOf(security: ServerSecurity): Wire {
-    return nodeWire({ dial: { identity: security.identity }, serve: security, audit });
-  }
-}
-
 function secondsLeft(port: string, { material: { ca, cert = '' } }: TlsIdentity, clock: Clock): Readonly<Record<string, number>> {
-  const leftOf = (pem: string): number => (firstEndOf(pem) - clock.wallMs()) / 1_000;
+  const leftOf = (pem: string): number => (earliestExpiryMs(pem) - clock.wallMs()) / 1_000;
   return { [port]: leftOf(cert), [`${port}_roots`]: leftOf(ca) };
 }

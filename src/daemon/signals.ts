@@ -3,36 +3,47 @@ import { isatty } from 'node:tty';
 import { type Clock, every } from '../base/clock.js';
 
 /**
- * npm passes a Ctrl-C on to a child that had it from the terminal already: what comes this soon after the first
- * request, in ms, is the same key press.
+ * npm forwards Ctrl-C to a child that has already received it from the terminal. A signal this soon after the first
+ * counts as the same key press.
  */
 const SAME_PRESS_MS = 500;
-/** How often to look whether the parent still lives, in ms. */
+/** How often to check that the parent process is alive. */
 const PARENT_CHECK_EVERY_MS = 500;
 
-/** The user's wish to end: once to stop cleanly, once more to cut. */
-export interface Quit {
-  /** Settles with the reason at the first request. */
-  readonly asked: Promise<string>;
-  /** Forgets the signals, so that they end the process again. */
+/** The file descriptors of stdin, stdout and stderr. */
+const STANDARD_FDS = [0, 1, 2];
+
+/** The user's shutdown requests. The first asks for a graceful stop, the second forces it. */
+export interface ShutdownSignals {
+  /** Resolves with the reason of the first request. */
+  readonly requested: Promise<string>;
+  /** Removes the handlers, so that the signals terminate the process again. */
   dispose(): void;
 }
 
-export interface QuitOptions {
+interface ShutdownOptions {
   readonly clock: Clock;
-  /** Hears of a second signal. */
-  readonly onSecond: () => void;
-  /** It was started at a terminal. Without one, as under nohup, it outlives SIGHUP, and npm, which does not. Default: whether it has one. */
+  /** Called on a second signal. */
+  readonly onSecondSignal: () => void;
+  /**
+   * Without a terminal, as under nohup, the process survives SIGHUP and the exit of npm that SIGHUP causes. Defaults to
+   * hasTerminal().
+   */
   readonly isAtTerminal?: boolean;
-  /** Default: of this process. */
+  /** Defaults to `process.ppid`. */
   readonly parentPid?: () => number;
 }
 
-/** Listens for SIGINT, SIGTERM, SIGHUP and, when npm started this process, for npm's own end. */
-export function listenForQuit({ clock, onSecond, isAtTerminal = hasTerminal(), parentPid = () => process.ppid }: QuitOptions): Quit {
+/** Listens for SIGINT, SIGTERM, SIGHUP and, if npm started this process, for npm's exit. */
+export function listenForShutdown({
+  clock,
+  onSecondSignal: onSecond,
+  isAtTerminal = hasTerminal(),
+  parentPid = () => process.ppid,
+}: ShutdownOptions): ShutdownSignals {
   const { promise, resolve } = deferred();
   let firstMs: number | undefined;
-  const ask = (reason: string): void => {
+  const request = (reason: string): void => {
     if (firstMs === undefined) {
       firstMs = clock.nowMs();
       resolve(reason);
@@ -40,22 +51,22 @@ export function listenForQuit({ clock, onSecond, isAtTerminal = hasTerminal(), p
   };
   let wasHungUp = false;
   const hangUp = (): void => {
-    if (isAtTerminal) ask('SIGHUP');
+    if (isAtTerminal) request('SIGHUP');
     else wasHungUp = true;
   };
   const handlers = [
-    ['SIGINT', () => ask('SIGINT')],
-    ['SIGTERM', () => ask('SIGTERM')],
+    ['SIGINT', () => request('SIGINT')],
+    ['SIGTERM', () => request('SIGTERM')],
     ['SIGHUP', hangUp],
   ] as const;
   for (const [signal, handle] of handlers) process.on(signal, handle);
 
   const stopWatching = watchParent({ clock, parentPid }, () => {
-    // Not a second request when a signal came first: npm ends on Ctrl-C as well.
-    if (firstMs === undefined && !wasHungUp) ask('the end of npm');
+    // npm also exits on Ctrl-C, so its exit after a signal is not a second request.
+    if (firstMs === undefined && !wasHungUp) request('the end of npm');
   });
   return {
-    asked: promise,
+    requested: promise,
     dispose: () => {
       stopWatching();
       for (const [signal, handle] of handlers) process.off(signal, handle);
@@ -63,21 +74,31 @@ export function listenForQuit({ clock, onSecond, isAtTerminal = hasTerminal(), p
   };
 }
 
-/** npm that is killed leaves its children behind; without it nobody can press Ctrl-C here any more. */
-function watchParent({ clock, parentPid }: Required<Pick<QuitOptions, 'clock' | 'parentPid'>>, onGone: () => void): () => void {
+/**
+ * Whether a standard stream is a terminal. Call this at startup, because a closed terminal is no longer detected.
+ *
+ * Without a terminal, SIGHUP is not a shutdown request. `nohup` ignores the signal for its child, but Node resets
+ * ignored signals without exposing that they were ignored. The missing terminal is the only reliable sign of nohup.
+ */
+export function hasTerminal(): boolean {
+  return STANDARD_FDS.some((fd) => isatty(fd));
+}
+
+/** Detects that npm was killed. Its children would otherwise keep running, out of reach of Ctrl-C. */
+function watchParent({ clock, parentPid }: Required<Pick<ShutdownOptions, 'clock' | 'parentPid'>>, onExit: () => void): () => void {
   if (process.env['npm_lifecycle_event'] === undefined) return () => undefined;
   const parent = parentPid();
   const shell = shellBetween(parent);
   let stop = every(clock, PARENT_CHECK_EVERY_MS, () => {
     if (parentPid() === parent && (shell === undefined || parentOf(parent) === shell.parent)) return;
     stop();
-    // The signal that ended it may be on its way here, too.
-    stop = clock.after(PARENT_CHECK_EVERY_MS, onGone);
+    // Wait, because the signal that killed npm may be about to reach this process too.
+    stop = clock.after(PARENT_CHECK_EVERY_MS, onExit);
   });
   return () => stop();
 }
 
-/** npm runs a script through `sh -c`, which may stay in between and outlive it; then npm is one step further up. */
+/** npm runs scripts through `sh -c`, and that shell may outlive npm. If `pid` is such a shell, npm is its parent. */
 function shellBetween(pid: number): { readonly parent: number } | undefined {
   const [command, option] = readProc(pid, 'cmdline')?.split('\0') ?? [];
   const parent = parentOf(pid);
@@ -85,10 +106,10 @@ function shellBetween(pid: number): { readonly parent: number } | undefined {
   return isShell && parent !== undefined ? { parent } : undefined;
 }
 
-/** Undefined where there is no /proc. */
+/** `undefined` if /proc is unavailable. */
 function parentOf(pid: number): number | undefined {
   const stat = readProc(pid, 'stat');
-  // The name, in parentheses, may hold anything; after it come the state and the parent.
+  // The name in parentheses may contain any character. The state and the parent pid follow it.
   return stat === undefined ? undefined : Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[1]);
 }
 
@@ -96,7 +117,7 @@ function readProc(pid: number, file: 'cmdline' | 'stat'): string | undefined {
   try {
     return readFileSync(`/proc/${pid}/${file}`, 'utf8');
   } catch (error) {
-    // No /proc here, or the process is gone: either way there is nothing to tell.
+    // The system has no /proc, or the process has exited.
     if (error instanceof Error && 'code' in error) return undefined;
     throw error;
   }
@@ -108,16 +129,4 @@ function deferred(): { readonly promise: Promise<string>; readonly resolve: (rea
     resolve = fulfil;
   });
   return { promise, resolve };
-}
-
-const STREAMS = [0, 1, 2];
-
-/**
- * Whether this process reads from or writes to a terminal. Ask when it starts: a terminal that was closed is none any more.
- *
- * Without one a SIGHUP is no wish to end. `nohup` ignores that signal for the program that it starts, but Node resets what is ignored, and shows
- * nobody that it was. What nohup leaves for sure is a process without a terminal.
- */
-export function hasTerminal(): boolean {
-  return STREAMS.some((fd) => isatty(fd));
 }

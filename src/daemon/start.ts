@@ -1,25 +1,27 @@
 import { systemClock } from '../base/clock.js';
-import { leaveOutStacks, SeqError } from '../base/errors.js';
+import { omitStackTraces, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { readTextFile } from '../base/text-file.js';
 import { onTracingFailure } from '../base/tracing.js';
-import { examineConfig, type Examined, isSupervisor, type NodeConfig, refusalOf, workerOf } from '../config/config.js';
-import { GRPC_TESTED, hasInternals, LEFT_OUT_OF_PLAIN } from '../rpc/server/grpc-internals.js';
+import { examineConfig, isSupervisor, type NodeConfig, configError } from '../config/config.js';
+import type { ConfigProblem } from '../config/document.js';
+import { workerConfig } from '../config/workers.js';
+import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
 import { quietGrpc } from '../rpc/server/server.js';
 import { type LogLevel, LogThreshold } from '../telemetry/log-level.js';
 import { createLog } from '../telemetry/log.js';
 import { dependencyFindings, requireDependencies } from './dependency-floors.js';
-import { tidyWhenIdle } from './heap.js';
+import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
-import { leadsHere } from './own-address.js';
+import { isForwardedTo } from './own-address.js';
 import { runProcess, STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS, systemProcess } from './process.js';
 import { requireTls } from './tls-files.js';
 
-/** `seqsvr start --config FILE`: one production process. Never resolves: a signal ends the process. */
+/** Runs `seqsvr start --config FILE`: one production process. Never resolves, because a signal ends the process. */
 export async function start(options: { readonly config: string; readonly logLevel: LogLevel; readonly worker: number | undefined }): Promise<never> {
   quietGrpc();
   requireDependencies();
-  const { config, doubts } = await configFor(options);
+  const { config, warnings } = await loadStartConfig(options);
   const logThreshold = new LogThreshold({ level: options.logLevel, clock: systemClock });
   const log: NodeLog = createLog({
     node: config.name,
@@ -27,9 +29,10 @@ export async function start(options: { readonly config: string; readonly logLeve
     onLost: (count) => log.write('warn', 'logLinesLost', { count }),
   });
   onTracingFailure((error) => log.write('warn', 'tracingFailed', { error }));
-  tidyWhenIdle({ clock: systemClock });
+  collectWhenIdle({ clock: systemClock });
   log.write('info', 'processStarting', { role: config.role, config: options.config, pid: process.pid });
-  for (const doubt of doubts) log.write('warn', 'settingDoubted', { at: `${doubt.file}:${doubt.line}`, key: doubt.key, rule: doubt.rule });
+  for (const warning of warnings)
+    log.write('warn', 'settingDoubted', { at: `${warning.file}:${warning.line}`, key: warning.key, rule: warning.rule });
   return runProcess({
     clock: systemClock,
     random: systemRandom,
@@ -39,51 +42,53 @@ export async function start(options: { readonly config: string; readonly logLeve
     isNeededByOthers: config.role === 'store',
     stopLimitMs: isSupervisor(config) ? SUPERVISOR_STOP_LIMIT_MS : STOP_LIMIT_MS,
     serve: async (context) => {
-      // Imported by role, so that an AllocSvr never loads the database.
+      // Import by role, so that an AllocSvr never loads the database and a store never loads the gateway.
       if (isSupervisor(config)) return (await import('./workers.js')).serveWorkers(config, options, context);
-      leaveOutStacks();
-      if (!hasInternals()) tellOfStrangeGrpc(log);
+      omitStackTraces();
+      if (!hasInternals()) warnOfUntestedGrpc(log);
       if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
       return (await import('./store.js')).serveStore(config, context);
     },
   });
 }
 
-function tellOfStrangeGrpc(log: NodeLog): void {
-  const found = dependencyFindings().find(({ floor }) => floor.name === '@grpc/grpc-js')?.version;
-  log.write('warn', 'grpcServedPlainly', { found, tested: GRPC_TESTED, leftOut: LEFT_OUT_OF_PLAIN });
-}
-
-/** A port of a container or a proxy may lead from what others dial to what this store listens on: then it is well said, and only noted. */
-async function withoutGoodWays(doubts: Examined['doubts']): Promise<Examined['doubts']> {
-  const wrong: Examined['doubts'][number][] = [];
-  for (const doubt of doubts) if (doubt.way === undefined || !(await leadsHere(doubt.way.address, doubt.way.listen))) wrong.push(doubt);
-  return wrong;
-}
-
 /**
- * A doubtful value keeps the meaning that it had where it has had one: in every AllocSvr, and in a StoreSvr with data. One without would found a
- * cluster with it, or a second one beside the data that it does not find.
+ * Loads the config. An AllocSvr or a store with data starts despite warnings, so that existing files keep working. A
+ * store without data rejects them: it could bootstrap a cluster with a mistaken value, or a second cluster because it
+ * looks for its data in the wrong directory.
  */
-async function configFor({
+async function loadStartConfig({
   config: file,
   worker,
 }: {
   readonly config: string;
   readonly worker: number | undefined;
-}): Promise<{ readonly config: NodeConfig; readonly doubts: Examined['doubts'] }> {
-  const { config, problems, doubts } = examineConfig(readTextFile(file, 'config file'), file);
-  if (config === undefined) throw refusalOf(problems);
+}): Promise<{ readonly config: NodeConfig; readonly warnings: readonly ConfigProblem[] }> {
+  const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
+  if (config === undefined) throw configError(problems);
   if (config.role === 'store') {
-    const { isLivedIn } = await import('../store/storage/data-dir.js');
+    const { wasUsed: isLivedIn } = await import('../store/storage/data-dir.js');
     if (!(await isLivedIn(config.dataDir))) {
-      const wrong = await withoutGoodWays(doubts);
-      if (wrong.length > 0) throw refusalOf(wrong);
+      const remaining = await dropForwardedAddresses(warnings);
+      if (remaining.length > 0) throw configError(remaining);
       requireTls(config.tls);
     }
   }
-  if (worker === undefined) return { config, doubts };
+  if (worker === undefined) return { config, warnings };
   if (config.role !== 'alloc') throw new SeqError('INVALID_ARGUMENT', `${file}: only an AllocSvr has workers`);
-  // Their supervisor has told what is doubtful.
-  return { config: workerOf(config, worker), doubts: [] };
+  // The supervisor has already logged the warnings.
+  return { config: workerConfig(config, worker), warnings: [] };
+}
+
+/** Drops the address warnings that a probe disproves: a container port or proxy may forward to the listen address. */
+async function dropForwardedAddresses(warnings: readonly ConfigProblem[]): Promise<readonly ConfigProblem[]> {
+  const remaining: ConfigProblem[] = [];
+  for (const warning of warnings)
+    if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen))) remaining.push(warning);
+  return remaining;
+}
+
+function warnOfUntestedGrpc(log: NodeLog): void {
+  const found = dependencyFindings().find(({ floor }) => floor.name === '@grpc/grpc-js')?.version;
+  log.write('warn', 'grpcServedPlainly', { found, tested: GRPC_TESTED, leftOut: FALLBACK_LIMITATIONS });
 }

@@ -1,24 +1,24 @@
 import { messageOf } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { StoreConfig } from '../config/config.js';
-import { AlarmBoard } from '../model/alarms.js';
-import type { Wire } from '../rpc/transport.js';
+import { ActiveAlarms } from '../model/alarms.js';
+import type { Transport } from '../rpc/transport.js';
 import { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
 import { StoreServer } from '../store/server.js';
 import { findIdentity, type Identity, readQuarantine, setAside, writeQuarantine } from '../store/storage/data-dir.js';
-import { DamageError } from '../store/storage/errors.js';
+import { CorruptionError } from '../store/storage/errors.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
-import { DiskWatch, storeAlarms } from './alarms.js';
+import { DiskMonitor, storeAlarms } from './alarms.js';
 import { arbiterRole } from './arbiter.js';
 import { RefusedError } from './exit.js';
 import type { ProcessContext, Running } from './process.js';
-import { nodeSecurity, type NodeSecurity, servedBy } from './security.js';
+import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { storeTelemetry, type StoreTelemetry } from './telemetry.js';
 import { programVersion } from './version.js';
 
-/** What happens all the time in a healthy StoreSvr is for debugging; what an operator has to hear of is more. */
+/** The log levels other than 'info': routine events are 'debug', and events that need attention are 'warn' or higher. */
 export const STORE_LEVELS = {
   written: 'debug',
   lateTick: 'warn',
@@ -37,15 +37,15 @@ export const STORE_LEVELS = {
   settingIgnored: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };
 
-/** Composition root of a StoreSvr: puts it and its arbiter together with the clock, the dice and the log of its process. */
+/** The composition root of a StoreSvr: wires it and its arbiter to the clock, randomness and log of the process. */
 export function serveStore(config: StoreConfig, context: ProcessContext): Promise<Running> {
   const security = nodeSecurity(config.tls, context);
-  return servedBy(security, () => serveWithAdmin(config, context, security));
+  return withSecurity(security, () => serveWithAdmin(config, context, security));
 }
 
 function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
   const { adminListen } = config;
-  if (adminListen === undefined) return serveData(config, context, security);
+  if (adminListen === undefined) return serveDataDir(config, context, security);
   const telemetry = storeTelemetry({ version: programVersion(), dataDir: config.dataDir, certificatesLeft: security.certificatesLeft });
   return withAdmin({
     address: adminListen,
@@ -53,18 +53,21 @@ function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: 
     telemetry,
     context,
     security: security.callers,
-    start: () => serveData(config, context, security, telemetry),
+    start: () => serveDataDir(config, context, security, telemetry),
   });
 }
 
-/** What a StoreSvr is depends on its data: it may be damaged. `telemetry`: undefined without an admin port, for what nobody can read is not measured. */
-function serveData(config: StoreConfig, context: ProcessContext, security: NodeSecurity, telemetry?: StoreTelemetry): Promise<Running> {
+/**
+ * Starts a StoreSvr, or a quarantine server if the data is corrupt. `telemetry` is `undefined` without an admin port,
+ * because the metrics could not be read anyway.
+ */
+function serveDataDir(config: StoreConfig, context: ProcessContext, security: NodeSecurity, telemetry?: StoreTelemetry): Promise<Running> {
   const { dataDir } = config;
   const { clock, random } = context;
   return serveUnlessQuarantined({
     config,
     context,
-    wire: security.wire,
+    transport: security.transport,
     files: {
       read: () => readQuarantine(dataDir),
       write: (note) => writeQuarantine(dataDir, note),
@@ -77,7 +80,7 @@ function serveData(config: StoreConfig, context: ProcessContext, security: NodeS
 }
 
 interface StartOptions {
-  /** Of this process: a quarantined founder that was set aside comes back as a joiner. */
+  /** Overrides `config.join`: an initial member whose quarantined data was set aside returns as a joining member. */
   readonly join: boolean;
   readonly onFatal: (error: unknown) => void;
   readonly security: NodeSecurity;
@@ -89,16 +92,16 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
   const { cluster, geometry, lease, raiseBy } = config;
   const logEvent = eventLogger<StoreEvent>(log.component('store'), STORE_LEVELS);
   const arbiterLog = log.component('arbiter');
-  const alarms = new AlarmBoard();
-  let disk: DiskWatch | undefined;
+  const alarms = new ActiveAlarms();
+  let disk: DiskMonitor | undefined;
   const observers = [logEvent, storeAlarms(alarms, clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
   const server = await StoreServer.start({
     ...config,
     alarms,
-    diskUse: () => disk?.use,
+    diskUse: () => disk?.usage,
     nodeId: join ? undefined : config.nodeId,
-    wire: security.wire,
-    peerWire: security.peerWire,
+    wire: security.transport,
+    peerWire: security.peerTransport,
     clock,
     random,
     clusterId: cluster,
@@ -109,81 +112,83 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
         clock,
         allocsAwaited: config.awaitAllocs,
         onFatal: fail,
-        onHeld: (why) => {
+        onBlocked: (why) => {
           arbiterLog.write('warn', why === undefined ? 'arbiterGoesOn' : 'arbiterHeld', { why });
-          telemetry?.arbiterHeld(why !== undefined);
+          telemetry?.arbiterBlocked(why !== undefined);
         },
         onTakenOver: (takeover) => telemetry?.takenOver(takeover),
       }),
     observe: observeAll(...observers),
     onFatal,
     onRemoved: () =>
-      fail(new RefusedError(`${config.name} was removed from its cluster: its data directory never counts again, so do not start it again`)),
+      fail(new RefusedError(`${config.name} was removed from its cluster: its data directory is no longer valid, so do not start it again`)),
   });
   telemetry?.watch(server);
-  disk = new DiskWatch({ alarms, clock, folder: config.dataDir });
+  disk = new DiskMonitor({ alarms, clock, folder: config.dataDir });
   return {
     address: server.address,
     stop: () => {
-      disk?.end();
+      disk?.stop();
       return server.stop();
     },
   };
 }
 
-/** What quarantine.json says. */
-export interface QuarantineNote {
+/** The content of quarantine.json. */
+interface QuarantineNote {
   readonly reason: string;
   readonly sinceUnixMs: number;
 }
 
-/** The quarantine of one data directory on disk. */
-export interface QuarantineFiles {
-  /** Undefined: it is not quarantined. */
+/** The file operations for quarantining a data directory. */
+interface QuarantineFiles {
+  /** Resolves to `undefined` if the directory is not quarantined. */
   read(): Promise<QuarantineNote | undefined>;
-  /** On disk when it returns: the process may end right after. A note that is there stays: the first reason counts. */
+  /** Persists the note BEFORE returning, because the process may exit next. An existing note is kept. */
   write(note: QuarantineNote): void;
-  /** Undefined: it cannot be read. */
+  /** Resolves to `undefined` if the identity is unreadable. */
   identity(): Promise<Identity | undefined>;
-  /** Leaves an empty data directory, and resolves with where the old content is. */
+  /** Moves the content out of the data directory and resolves to its new location. */
   setAside(): Promise<string>;
 }
 
-export interface QuarantineParts {
-  /** Hears of the server that stands in for the StoreSvr. */
+interface QuarantineOptions {
+  /** Called with the quarantine server that runs instead of the StoreSvr. */
   readonly onQuarantined?: ((server: QuarantineServer) => void) | undefined;
   readonly config: Pick<StoreConfig, 'name' | 'cluster' | 'join' | 'listen' | 'advertise' | 'peerAdvertise'>;
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'fail'>;
   readonly files: QuarantineFiles;
-  /** How calls travel. Default: plain gRPC. */
-  readonly wire?: Wire | undefined;
-  /** Starts the StoreSvr. `onFatal` hears what ends it at run time. */
+  /** Defaults to plaintext gRPC. */
+  readonly transport?: Transport | undefined;
+  /** Starts the StoreSvr. `onFatal` receives fatal errors that occur after startup. */
   readonly start: (how: { readonly join: boolean; readonly onFatal: (error: unknown) => void }) => Promise<Running>;
 }
 
 /**
- * A StoreSvr, or what stands in for it while its data cannot be believed; that one becomes a joiner in the same process
- * once an operator says so. Damage that is found at run time ends the process, and the next start finds the note of it.
- * Only damage is noted: a storage error says nothing about the data, so the next start looks for itself.
+ * Runs a StoreSvr, or a quarantine server while the data is corrupt. On an operator's request, the quarantine server is
+ * replaced by a joining store in the same process.
+ *
+ * Corruption found at run time ends the process and leaves a note for the next start. Other storage errors leave no
+ * note, because they do not imply that the data is bad.
  */
-export async function serveUnlessQuarantined(parts: QuarantineParts): Promise<Running> {
-  const { config, files, start } = parts;
-  const onFatal = (error: unknown): void => endWithNote(parts, error);
+async function serveUnlessQuarantined(options: QuarantineOptions): Promise<Running> {
+  const { config, files, start } = options;
+  const onFatal = (error: unknown): void => failWithNote(options, error);
   let note = await files.read();
   if (note === undefined) {
     try {
       return await start({ join: config.join, onFatal });
     } catch (error) {
-      if (!(error instanceof DamageError)) throw error;
-      note = noteOf(parts, error);
+      if (!(error instanceof CorruptionError)) throw error;
+      note = noteOf(options, error);
       files.write(note);
     }
   }
-  return serveQuarantined(parts, note, () => start({ join: true, onFatal }));
+  return serveQuarantined(options, note, () => start({ join: true, onFatal }));
 }
 
 async function serveQuarantined(
-  { config, context, files, wire, onQuarantined }: QuarantineParts,
+  { config, context, files, transport, onQuarantined }: QuarantineOptions,
   note: QuarantineNote,
   join: () => Promise<Running>,
 ): Promise<Running> {
@@ -195,7 +200,7 @@ async function serveQuarantined(
     advertise,
     peerAdvertise,
     clock,
-    wire,
+    wire: transport,
     clusterId: config.cluster,
     identity: await files.identity(),
     quarantine: note,
@@ -211,16 +216,16 @@ async function serveQuarantined(
     running = server.stop().then(join);
     running.catch(fail);
   });
-  // Whoever stops while it changes over stops what it becomes.
+  // A stop during the switch waits for the joining store and stops it.
   return { address: server.address, stop: async () => (await running).stop() };
 }
 
-/** Writes the note BEFORE the process ends; a disk that does not take it changes nothing about the end. */
-function endWithNote(parts: QuarantineParts, error: unknown): void {
-  const { context, files } = parts;
-  if (error instanceof DamageError) {
+/** Writes the note BEFORE exiting. The process exits even if the write fails. */
+function failWithNote(options: QuarantineOptions, error: unknown): void {
+  const { context, files } = options;
+  if (error instanceof CorruptionError) {
     try {
-      files.write(noteOf(parts, error));
+      files.write(noteOf(options, error));
     } catch (cause) {
       context.log.write('error', 'quarantineNotNoted', { error: cause });
     }
@@ -228,6 +233,6 @@ function endWithNote(parts: QuarantineParts, error: unknown): void {
   context.fail(error);
 }
 
-function noteOf({ context }: QuarantineParts, error: DamageError): QuarantineNote {
+function noteOf({ context }: QuarantineOptions, error: CorruptionError): QuarantineNote {
   return { reason: messageOf(error), sinceUnixMs: context.clock.wallMs() };
 }

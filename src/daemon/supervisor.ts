@@ -8,63 +8,93 @@ import { type Incarnation, parseIncarnation } from '../model/ids.js';
 import { EXIT } from './exit.js';
 import { INCARNATION_ENV, KILL_AFTER_MS, type ReadyMessage, type StopMessage, SUPERVISED_ENV } from './process.js';
 
-/** How long a node may take from spawn to serving, in ms. */
+/** How long a node may take from spawn to serving. */
 const READY_LIMIT_MS = 30_000;
-/** The wait before a restart doubles from the first to the second while a child keeps dying, in ms. */
+/** While a child keeps crashing, the restart delay doubles from the minimum up to the maximum. */
 const RESTART_MIN_MS = 200;
 const RESTART_MAX_MS = 5_000;
-/** A child that served this long, in ms, is no longer thought of as one that keeps dying. */
+/** The restart delay is reset once a child has lived this long. */
 const STABLE_AFTER_MS = 10_000;
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
+
+/** Limits on the log tail that a failure message quotes. */
+const QUOTED_LINES_MAX = 8;
+const QUOTED_CHARS_MAX = 4_000;
+/** The size at which a child's log is rotated. One previous file is kept. */
+export const LOG_BYTES_MAX = 4_194_304;
+
+/** One process of the cluster. */
+export interface NodeSpec {
+  readonly name: string;
+  readonly role: 'store' | 'alloc';
+  /** Counts from 1 within the role. For a store, this is the Raft node id. */
+  readonly id: number;
+}
+
+export interface ChildSpec extends NodeSpec {
+  readonly configFile: string;
+  /** `undefined` if the child inherits the supervisor's output. */
+  readonly logFile: string | undefined;
+  /** The worker number, from 1. Absent if the child has its own config file. */
+  readonly worker?: number;
+  /** Variables that override the supervisor's environment. */
+  readonly env?: Readonly<Record<string, string>>;
+}
+
+/** The signature of spawn() in node:child_process. Tests wrap it to inspect the processes. */
+type Spawn = (file: string, args: readonly string[], options: SpawnOptions) => ChildProcess;
 
 export type ChildEvent =
   | { readonly type: 'ready'; readonly child: Child }
-  /** `restartInMs` is undefined when it stays down. */
+  /** `restartInMs` is `undefined` if the child will not be restarted. */
   | { readonly type: 'gone'; readonly child: Child; readonly how: string; readonly restartInMs: number | undefined };
 
-export interface SupervisorOptions {
+interface SupervisorOptions {
   readonly specs: readonly ChildSpec[];
   readonly program: string;
   readonly restart: boolean;
   readonly clock: Clock;
   readonly random: Random;
-  /** Hears of children that became ready or died by themselves, not of those that were told to stop. */
+  /** Notified when a child becomes ready or exits unexpectedly. Requested stops are not reported. */
   readonly observe: Observer<ChildEvent>;
-  /** Hears the pids that run, each time they change. */
+  /** Called with the children's pids whenever a child starts or exits. */
   readonly onPids: (pids: readonly number[]) => void;
-  /** Default: Node's own. */
+  /** Defaults to spawn() of node:child_process. */
   readonly spawn?: Spawn;
 }
 
-/** Runs child processes, those of a dev cluster or the workers of a host: starts them, starts dead ones again, stops them in order. */
+/** Runs the processes of a dev cluster or the workers of a host: starts them, restarts them and stops them in order. */
 export class Supervisor {
   readonly #options: SupervisorOptions;
   readonly #children = new Map<string, Child>();
-  readonly #deaths = new Map<string, number>();
+  readonly #crashCounts = new Map<string, number>();
   readonly #stopping = new AbortController();
 
   constructor(options: SupervisorOptions) {
     this.#options = options;
   }
 
-  /** Starts every node of a role. Throws UNAVAILABLE with a child's last log lines unless all serve in time; CLOSED after stop. */
-  async start(role: DevNode['role']): Promise<void> {
+  /**
+   * Starts every node of a role. Throws UNAVAILABLE with the log tail of a child that does not serve in time, and
+   * CLOSED after stop().
+   */
+  async start(role: NodeSpec['role']): Promise<void> {
     if (this.#stopping.signal.aborted) throw new SeqError('CLOSED', 'the supervisor is stopping');
     const children = this.#options.specs.filter((spec) => spec.role === role).map((spec) => this.#spawn(spec));
-    await Promise.all(children.map((child) => this.#becomesReady(child)));
+    await Promise.all(children.map((child) => this.#waitUntilReady(child)));
     for (const child of children) void this.#watch(child);
   }
 
-  /** Starts every node of a role and watches over it, however long it takes to serve. Resolves when all have served. */
-  async startPatiently(role: DevNode['role']): Promise<void> {
+  /** Starts and supervises every node of a role, without a time limit. Resolves when all are serving. */
+  async startWithoutDeadline(role: NodeSpec['role']): Promise<void> {
     const children = this.#options.specs.filter((spec) => spec.role === role).map((spec) => this.#spawn(spec));
     for (const child of children) void this.#watch(child);
     const isServing = (): boolean => this.serving(role).length === children.length;
-    while (!isServing() && !this.#stopping.signal.aborted) await sleep(this.#options.clock, LOOK_EVERY_MS, this.#stopping.signal);
+    while (!isServing() && !this.#stopping.signal.aborted) await sleep(this.#options.clock, POLL_EVERY_MS, this.#stopping.signal);
   }
 
-  /** Those that serve now, in the order of the specs. */
-  serving(role: DevNode['role']): Child[] {
+  /** The children that are serving, in the order of the specs. */
+  serving(role: NodeSpec['role']): Child[] {
     return [...this.#children.values()].filter((child) => child.spec.role === role && child.isServing);
   }
 
@@ -76,46 +106,46 @@ export class Supervisor {
   }
 
   /** Kills everything at once. Loses nothing that was acknowledged. */
-  cut(): void {
+  killAll(): void {
     this.#stopping.abort();
     for (const child of this.#children.values()) child.kill();
   }
 
   #spawn(spec: ChildSpec): Child {
     const { program, random, spawn } = this.#options;
-    // Fixed here, so that whoever sees it end can say which run it was.
+    // The supervisor chooses the incarnation so that it can later report exactly which one exited.
     const child = new Child({ spec, program, incarnation: parseIncarnation(random.id128()), spawn });
     this.#children.set(spec.name, child);
-    this.#tellPids();
+    this.#reportPids();
     return child;
   }
 
-  async #becomesReady(child: Child): Promise<void> {
-    const timeUp = new AbortController();
+  async #waitUntilReady(child: Child): Promise<void> {
+    const timer = new AbortController();
     const outcome = await Promise.race([
       child.ready.then(() => 'ready'),
-      child.gone,
-      sleep(this.#options.clock, READY_LIMIT_MS, timeUp.signal).then(() => `did not serve within ${READY_LIMIT_MS / 1000}s`),
+      child.exited,
+      sleep(this.#options.clock, READY_LIMIT_MS, timer.signal).then(() => `did not serve within ${READY_LIMIT_MS / 1000}s`),
     ]);
-    timeUp.abort();
+    timer.abort();
     if (outcome !== 'ready')
-      throw new SeqError('UNAVAILABLE', `${child.spec.name} ${outcome}; its last words (${child.spec.logFile}):\n${child.lastWords()}`);
+      throw new SeqError('UNAVAILABLE', `${child.spec.name} ${outcome}; the end of its log (${child.spec.logFile}):\n${child.logTail()}`);
   }
 
-  /** Waits for the end of a child and for the ends of those that follow it. */
+  /** Waits for a child to exit and restarts it, repeatedly. */
   async #watch(first: Child): Promise<void> {
     let child = first;
     for (;;) {
       const startedMs = this.#options.clock.nowMs();
-      const how = await child.gone;
-      this.#tellPids();
+      const how = await child.exited;
+      this.#reportPids();
       if (this.#stopping.signal.aborted) return;
       const restartInMs =
         this.#options.restart && !child.isRefused ? this.#backoffMs(child.spec.name, this.#options.clock.nowMs() - startedMs) : undefined;
       this.#options.observe({ type: 'gone', child, how, restartInMs });
       if (restartInMs === undefined) return;
       await sleep(this.#options.clock, restartInMs, this.#stopping.signal);
-      // Checked again after the wait: a supervisor that stops starts nothing.
+      // A stop may have begun during the delay.
       if (this.#stopping.signal.aborted) return;
       const next = this.#spawn(child.spec);
       void next.ready.then(() => this.#options.observe({ type: 'ready', child: next }));
@@ -124,59 +154,45 @@ export class Supervisor {
   }
 
   #backoffMs(name: string, livedMs: number): number {
-    const deaths = livedMs >= STABLE_AFTER_MS ? 0 : (this.#deaths.get(name) ?? 0);
-    this.#deaths.set(name, deaths + 1);
-    return Math.min(RESTART_MAX_MS, RESTART_MIN_MS * 2 ** Math.min(deaths, 10));
+    const crashCount = livedMs >= STABLE_AFTER_MS ? 0 : (this.#crashCounts.get(name) ?? 0);
+    this.#crashCounts.set(name, crashCount + 1);
+    return Math.min(RESTART_MAX_MS, RESTART_MIN_MS * 2 ** Math.min(crashCount, 10));
   }
 
-  async #stopRole(role: DevNode['role']): Promise<void> {
+  async #stopRole(role: NodeSpec['role']): Promise<void> {
     const children = [...this.#children.values()].filter(({ spec }) => spec.role === role);
     for (const child of children) child.stop();
-    const timeUp = new AbortController();
-    void sleep(this.#options.clock, KILL_AFTER_MS, timeUp.signal).then(() => {
+    const timer = new AbortController();
+    void sleep(this.#options.clock, KILL_AFTER_MS, timer.signal).then(() => {
       for (const child of children) child.kill();
     });
-    await Promise.all(children.map((child) => child.gone));
-    timeUp.abort();
+    await Promise.all(children.map((child) => child.exited));
+    timer.abort();
   }
 
-  #tellPids(): void {
+  #reportPids(): void {
     const pids = [...this.#children.values()].map((child) => child.pid).filter((pid) => pid > 0);
     this.#options.onPids(pids);
   }
 }
 
-/** How much of the end of a log a failure message may quote, in lines and in characters. */
-const QUOTED_LINES_MAX = 8;
-const QUOTED_CHARS_MAX = 4_000;
-
-export interface ChildSpec extends DevNode {
-  readonly configFile: string;
-  /** Undefined: it talks where its supervisor talks. */
-  readonly logFile: string | undefined;
-  /** Which worker of the config it is, from 1. Absent: the config is its own. */
-  readonly worker?: number;
-  /** Laid over the environment of its supervisor. */
-  readonly env?: Readonly<Record<string, string>>;
-}
-
-/** As node:child_process has it; tests look at what it made. */
-export type Spawn = (file: string, args: readonly string[], options: SpawnOptions) => ChildProcess;
-
-/** One run of one node's process, spawned directly: no shell or wrapper in between, whose end would say nothing of it. */
+/**
+ * One process of a node. It is spawned directly, because the exit of a shell or wrapper would not prove that the node
+ * has exited.
+ */
 export class Child {
   readonly spec: ChildSpec;
-  /** Of an AllocSvr: which run of it this is. */
+  /** Meaningful only for an AllocSvr. */
   readonly incarnation: Incarnation;
-  /** Settles once it serves; never rejects, and stays open when the process ends before. */
+  /** Resolves once the child serves. Never rejects, and stays pending if the child exits first. */
   readonly ready: Promise<void>;
-  /** Settles once it is gone, by this process's own wait for it, with a phrase for people: 'was killed by SIGKILL'. Never rejects. */
-  readonly gone: Promise<string>;
+  /** Resolves once the child has been reaped, with a phrase such as 'was killed by SIGKILL'. Never rejects. */
+  readonly exited: Promise<string>;
   readonly #process: ChildProcess;
   #isReady = false;
-  #isGone = false;
+  #hasExited = false;
 
-  /** `program`: the file to run with this very Node. Its output goes to a new log file; the one before is kept. */
+  /** Runs `program` with the current Node binary. Output goes to a new log file, and the previous file is kept. */
   constructor(options: {
     readonly spec: ChildSpec;
     readonly program: string;
@@ -187,9 +203,9 @@ export class Child {
     this.incarnation = options.incarnation;
     const { configFile, logFile, worker, env } = options.spec;
     const log = logFile === undefined ? 'inherit' : openLog(logFile);
-    const which = worker === undefined ? [] : ['--worker', String(worker)];
+    const workerArgs = worker === undefined ? [] : ['--worker', String(worker)];
     const start = options.spawn ?? spawn;
-    this.#process = start(process.execPath, [options.program, 'start', '--config', configFile, ...which], {
+    this.#process = start(process.execPath, [options.program, 'start', '--config', configFile, ...workerArgs], {
       stdio: ['ignore', log, log, 'ipc'],
       env: { ...process.env, ...env, [SUPERVISED_ENV]: '1', [INCARNATION_ENV]: options.incarnation },
     });
@@ -201,48 +217,48 @@ export class Child {
         resolve();
       });
     });
-    this.gone = new Promise((resolve) => {
+    this.exited = new Promise((resolve) => {
       const end = (how: string): void => {
-        this.#isGone = true;
+        this.#hasExited = true;
         resolve(how);
       };
       this.#process.once('exit', (code, signal) => end(signal === null ? `ended with exit code ${code}` : `was killed by ${signal}`));
-      // Of a process that runs it only says that a signal or a message did not get through: no word of its end.
+      // For a running process, 'error' only means that a signal or message was not delivered. It is not an exit.
       this.#process.on('error', (error) => {
         if (this.#process.pid === undefined) end(`could not be started: ${messageOf(error)}`);
       });
     });
   }
 
-  /** 0 when it could not be started. */
+  /** 0 if the process could not be started. */
   get pid(): number {
     return this.#process.pid ?? 0;
   }
 
-  /** It said that it serves, and it is still there. */
+  /** The child has reported that it is ready and has not exited. */
   get isServing(): boolean {
-    return this.#isReady && !this.#isGone;
+    return this.#isReady && !this.#hasExited;
   }
 
-  /** It ended because it must not run: the cluster removed it. Started again it would say so again. */
+  /** The child refused to run because the cluster removed it. A restart would fail in the same way. */
   get isRefused(): boolean {
     return this.#process.exitCode === EXIT.unsafe;
   }
 
-  /** Asks it to stop cleanly. A process that is gone already is left alone. */
+  /** Requests a graceful stop. Does nothing if the child has exited. */
   stop(): void {
-    if (this.#isGone || !this.#process.connected) return;
+    if (this.#hasExited || !this.#process.connected) return;
     const message: StopMessage = { type: 'stop' };
-    // When it cannot be told it is about to be gone, or is killed when its time is up.
+    // If the send fails, the child is about to exit or will be killed at the time limit.
     this.#process.send(message, () => undefined);
   }
 
   kill(): void {
-    if (!this.#isGone) this.#process.kill('SIGKILL');
+    if (!this.#hasExited) this.#process.kill('SIGKILL');
   }
 
-  /** The end of its log, for a message about its death. */
-  lastWords(): string {
+  /** The end of the child's log, for an error message. */
+  logTail(): string {
     const { logFile } = this.spec;
     if (logFile === undefined || !existsSync(logFile)) return '';
     const text = readFileSync(logFile, 'utf8').slice(-QUOTED_CHARS_MAX).trimEnd();
@@ -250,46 +266,35 @@ export class Child {
   }
 }
 
-/** How long the log of a child may become, in bytes, before it is begun anew. The one before it is kept, so a child has at most two of them. */
-export const LOG_BYTES_MAX = 4_194_304;
-
-/** A new file for each start, and one old one kept. 'ignore' where none can be made: a child runs without a log, too. */
+/** Opens a new log file and keeps the previous one. Returns 'ignore' on failure, so that the child runs without a log. */
 export function openLog(file: string): number | 'ignore' {
-  const opened = unlessRefused(() => {
+  const opened = ignoreSystemErrors(() => {
     if (existsSync(file)) renameSync(file, `${file}.1`);
-    // To append: only then does the child go on at the beginning once the file was cut.
+    // Only in append mode does the child continue at offset 0 after the file is truncated.
     return openSync(file, 'a');
   });
   return opened ?? 'ignore';
 }
 
 /**
- * Begins a log anew that has become too long, and keeps what it had as the old one. The child writes on to the very same file, so a line that it writes
- * in that instant may be lost.
+ * Rotates an oversized log by copying and truncating it. The child keeps writing to the same file, so a line written at
+ * that moment may be lost.
  */
-export function boundLog(file: string, bytesMax = LOG_BYTES_MAX): void {
-  unlessRefused(() => {
+export function rotateLog(file: string, bytesMax = LOG_BYTES_MAX): void {
+  ignoreSystemErrors(() => {
     if (statSync(file).size <= bytesMax) return;
-    // On a full disk the old lines are what can be spared.
-    unlessRefused(() => copyFileSync(file, `${file}.1`));
+    // If the disk is full, sacrifice the old lines.
+    ignoreSystemErrors(() => copyFileSync(file, `${file}.1`));
     truncateSync(file);
   });
 }
 
-/** Undefined when the file system refuses, as a full disk does, or a folder that was deleted: no log is worth more than what it tells of. */
-export function unlessRefused<Value>(use: () => Value): Value | undefined {
+/** Runs a best-effort file operation. Returns `undefined` if a system call fails, as on a full disk or deleted folder. */
+export function ignoreSystemErrors<Value>(use: () => Value): Value | undefined {
   try {
     return use();
   } catch (error) {
     if (error instanceof Error && 'syscall' in error) return undefined;
     throw error;
   }
-}
-
-/** One process of the cluster. */
-export interface DevNode {
-  readonly name: string;
-  readonly role: 'store' | 'alloc';
-  /** Counted from 1 within its role; a store's Raft node id. */
-  readonly id: number;
 }

@@ -16,43 +16,43 @@ import {
   type ClientReading,
 } from '../telemetry/alloc-metrics.js';
 import { bit, Metrics } from '../telemetry/metrics.js';
-import { addCallMetrics, addCertificateMetrics, addGateMetrics, addRouteMetrics } from '../telemetry/node-metrics.js';
-import { addDiskMetrics, addRaftMetrics, type RaftWork, StoreMetrics, type StoreReading } from '../telemetry/store-metrics.js';
+import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
+import { addDiskMetrics, addRaftMetrics, type RaftStats, StoreMetrics, type StoreReading } from '../telemetry/store-metrics.js';
 import { allocPages, storePages, type Telemetry } from './admin.js';
 import type { NodeSecurity } from './security.js';
 
-/** What an AllocSvr shows of itself. */
-type Watched = Pick<AllocServer, 'node' | 'exchangeFigures' | 'gateFigures' | 'status'>;
+/** The parts of an AllocSvr that telemetry reads. */
+type WatchedAlloc = Pick<AllocServer, 'node' | 'exchangeStats' | 'serverStats' | 'status'>;
 
-export interface AllocTelemetry extends Telemetry<AllocEvent, Watched> {
+export interface AllocTelemetry extends Telemetry<AllocEvent, WatchedAlloc> {
   readonly observeGateway: Observer<GatewayEvent>;
-  /** The HTTP gateway to read from, where there is one. */
-  watchGateway(gateway: Pick<HttpGateway, 'figures'>): void;
-  /** The client that the gateway calls with. */
+  /** Attaches the HTTP gateway, if there is one. */
+  watchGateway(gateway: Pick<HttpGateway, 'stats'>): void;
+  /** Attaches the gateway's internal client. */
   watchClient(client: { metrics(): ClientReading }): void;
 }
 
-/** Joins an AllocSvr and its metrics: neither knows the other. `version` is the program's, `certificatesLeft` as in NodeSecurity. */
+/** Connects an AllocSvr to its metrics, so that neither depends on the other. `version` is the program version. */
 export function allocTelemetry(options: {
   readonly version: string;
   readonly clock: Clock;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
 }): AllocTelemetry {
   const { version, clock, certificatesLeft = () => ({}) } = options;
-  let server: Watched | undefined;
+  let server: WatchedAlloc | undefined;
   const metrics = new Metrics({ version });
-  const alloc = new AllocMetrics(metrics, () => (server === undefined ? undefined : readingOf(server, clock)));
+  const alloc = new AllocMetrics(metrics, () => (server === undefined ? undefined : readAlloc(server, clock)));
   addCertificateMetrics(metrics, certificatesLeft);
-  addGateMetrics(metrics, () => server?.gateFigures);
-  addCallMetrics(metrics, () => server?.gateFigures.methods ?? []);
-  addRouteMetrics(metrics, () => server?.node.table);
+  addLimiterMetrics(metrics, () => server?.serverStats);
+  addCallMetrics(metrics, () => server?.serverStats.methods ?? []);
+  addRoutingMetrics(metrics, () => server?.node.table);
   addRequestMetrics(
     metrics,
-    () => server?.exchangeFigures,
-    () => server?.gateFigures.methods ?? [],
+    () => server?.exchangeStats,
+    () => server?.serverStats.methods ?? [],
   );
-  let gateway: Pick<HttpGateway, 'figures'> | undefined;
-  const observeGateway = addGatewayMetrics(metrics, () => gateway?.figures);
+  let gateway: Pick<HttpGateway, 'stats'> | undefined;
+  const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
   let client: { metrics(): ClientReading } | undefined;
   addClientMetrics(metrics, () => client?.metrics());
   return {
@@ -70,79 +70,79 @@ export function allocTelemetry(options: {
       { name: 'serving', isPassed: () => server?.node.isServingAt(clock.now()) === true },
     ],
     pages: allocPages(() => server),
-    observe: observeTypes<AllocEvent>({
-      leaseRenewed: () => alloc.leaseRenewed(),
-      renewalFailed: (event) => alloc.renewalFailed(event),
-      leaseLost: () => alloc.leaseLost(),
-      clockJumped: (event) => alloc.clockJumped(event),
-      eventLoopLagged: (event) => alloc.eventLoopLagged(event),
-      maxSeqRaised: (event) => alloc.maxSeqRaised(event),
-      windowEmpty: (event) => alloc.windowEmpty(event),
-      ownershipConfirmed: (event) => alloc.ownershipConfirmed(event),
-      confirmationFailed: (event) => alloc.confirmationFailed(event),
-      floorAboveCurrent: (event) => alloc.floorAboveCurrent(event),
-      sectionsReleased: (event) => alloc.sectionsReleased(event),
-      handoffInstalled: () => alloc.handoffInstalled(),
-      handoffFellBack: () => alloc.handoffFellBack(),
-    }),
+    observe: allocObserver(alloc),
     watch: (running) => {
       server = running;
     },
   };
 }
 
-function readingOf({ node, exchangeFigures }: Watched, clock: Clock): AllocReading {
+function allocObserver(alloc: AllocMetrics): Observer<AllocEvent> {
+  return observeTypes<AllocEvent>({
+    leaseRenewed: () => alloc.leaseRenewed(),
+    renewalFailed: (event) => alloc.renewalFailed(event),
+    leaseLost: () => alloc.leaseLost(),
+    clockJumped: (event) => alloc.clockJumped(event),
+    eventLoopLagged: (event) => alloc.eventLoopLagged(event),
+    maxSeqRaised: (event) => alloc.maxSeqRaised(event),
+    windowEmpty: (event) => alloc.windowEmpty(event),
+    ownershipConfirmed: (event) => alloc.ownershipConfirmed(event),
+    confirmationFailed: (event) => alloc.confirmationFailed(event),
+    floorAboveCurrent: (event) => alloc.floorAboveCurrent(event),
+    sectionsReleased: (event) => alloc.sectionsReleased(event),
+    handoffInstalled: () => alloc.handoffInstalled(),
+    handoffFellBack: () => alloc.handoffFellBack(),
+  });
+}
+
+function readAlloc({ node, exchangeStats }: WatchedAlloc, clock: Clock): AllocReading {
   const now = clock.now();
   return {
     handedOutCount: node.handedOutCount,
-    burnRefusedCount: node.burnRefusedCount,
+    advanceRefusedCount: node.burnRefusedCount,
     sectionCount: node.sectionCount,
     leaseLeftMs: node.leaseLeftMsAt(now),
     isServing: node.isServingAt(now),
-    // A walk over all sections, for whoever asks for it: a page of metrics makes a reading for each figure.
-    sectionFigures: () => node.sectionFigures(),
+    // This visits every section, so it is lazy: a scrape takes a separate reading for each metric.
+    sectionStats: () => node.sectionStats(),
     version: node.table?.version,
-    routesTold: node.routesTold,
-    ...exchangeFigures,
+    routingUpdatesSent: node.routingUpdatesSent,
+    ...exchangeStats,
   };
 }
 
-/** What a StoreSvr shows of itself. */
-type WatchedInStoreTelemetry = Pick<StoreServer, 'node' | 'gateFigures' | 'status'>;
+/** The parts of a StoreSvr that telemetry reads. */
+type WatchedStore = Pick<StoreServer, 'node' | 'serverStats' | 'status'>;
 
-export interface StoreTelemetry extends Telemetry<StoreEvent, WatchedInStoreTelemetry> {
-  /** What stands in for the StoreSvr while its data cannot be believed; until a StoreSvr is watched. */
-  watchQuarantined(server: Pick<QuarantineServer, 'gateFigures'>): void;
-  /** The arbiter of this node holds back, or goes on. */
-  arbiterHeld(isHeld: boolean): void;
-  /** The arbiter of this node gave away what runs had that are over. */
+export interface StoreTelemetry extends Telemetry<StoreEvent, WatchedStore> {
+  /** Attaches the quarantine server, until watch() attaches a StoreSvr. */
+  watchQuarantined(server: Pick<QuarantineServer, 'serverStats'>): void;
+  /** Records whether this node's arbiter is blocked by the mass-failure guard. */
+  arbiterBlocked(isBlocked: boolean): void;
+  /** Records that this node's arbiter reassigned the sections of dead incarnations. */
   takenOver(takeover: Takeover): void;
 }
 
-/** Joins a StoreSvr and its metrics: neither knows the other. `version` is the program's, `dataDir` where its data is, `certificatesLeft` as in NodeSecurity. */
+/** Connects a StoreSvr to its metrics, so that neither depends on the other. `version` is the program version. */
 export function storeTelemetry(options: {
   readonly version: string;
   readonly dataDir: string;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
 }): StoreTelemetry {
   const { version, dataDir, certificatesLeft = () => ({}) } = options;
-  let server: WatchedInStoreTelemetry | undefined;
-  let quarantined: Pick<QuarantineServer, 'gateFigures'> | undefined;
+  let server: WatchedStore | undefined;
+  let quarantined: Pick<QuarantineServer, 'serverStats'> | undefined;
   const metrics = new Metrics({ version });
-  const store = new StoreMetrics(metrics, () => (server === undefined ? undefined : readingOfInStoreTelemetry(server)));
+  const store = new StoreMetrics(metrics, () => (server === undefined ? undefined : readStore(server)));
   addCertificateMetrics(metrics, certificatesLeft);
-  addGateMetrics(metrics, () => (server ?? quarantined)?.gateFigures);
-  addCallMetrics(metrics, () => (server ?? quarantined)?.gateFigures.methods ?? []);
-  addRaftMetrics(metrics, () => (server === undefined ? undefined : workOf(server)));
-  addRouteMetrics(metrics, () => server?.node.state.table());
+  addLimiterMetrics(metrics, () => (server ?? quarantined)?.serverStats);
+  addCallMetrics(metrics, () => (server ?? quarantined)?.serverStats.methods ?? []);
+  addRaftMetrics(metrics, () => (server === undefined ? undefined : readRaftStats(server)));
+  addRoutingMetrics(metrics, () => server?.node.state.table());
   addDiskMetrics(metrics, dataDir);
-  metrics.gauge('seqsvr_store_quarantined', 'Whether the data of this node cannot be believed, so that it counts for nothing (1), or not (0).', () =>
+  metrics.gauge('seqsvr_store_quarantined', 'Whether this store is quarantined because its data is corrupt (1) or not (0).', () =>
     bit(quarantined !== undefined),
   );
-  // Every store applies a decision; only the one that made it counts it.
-  const decided = (event: { readonly sectionCount: number; readonly reason: string }): void => {
-    if (server?.node.isLeading === true) store.decided(event);
-  };
   return {
     metrics,
     checks: [
@@ -150,48 +150,56 @@ export function storeTelemetry(options: {
       { name: 'cluster founded', isPassed: () => server?.node.state.cluster !== undefined },
     ],
     pages: storePages(() => server),
-    observe: observeTypes<StoreEvent>({
-      roleChanged: (event) => store.roleChanged(event),
-      written: (event) => store.written(event),
-      snapshotSent: () => store.snapshot('sent'),
-      snapshotFailed: () => store.snapshot('failed'),
-      snapshotReceived: () => store.snapshot('received'),
-      diskStalled: () => store.diskStalled(),
-      stateDiffers: () => store.stateDiffers(),
-      backupSent: (event) => store.backupSent(event),
-      sectionsAssigned: decided,
-      movePlanned: decided,
-    }),
+    observe: storeObserver(store, () => server?.node.isLeading === true),
     watch: (running) => {
       server = running;
       quarantined = undefined;
     },
-    watchQuarantined: (standIn) => {
-      quarantined = standIn;
+    watchQuarantined: (quarantineServer) => {
+      quarantined = quarantineServer;
     },
-    arbiterHeld: (isHeld) => store.arbiterHeld(isHeld),
+    arbiterBlocked: (isBlocked) => store.arbiterHeld(isBlocked),
     takenOver: (takeover) => store.takenOver(takeover),
   };
 }
 
-function workOf({ node: { work, members, identity } }: WatchedInStoreTelemetry): RaftWork {
-  const { tally, pendingCount } = work;
-  // A member that takes the place of another may have its name: then the newer one counts.
+function storeObserver(store: StoreMetrics, isLeading: () => boolean): Observer<StoreEvent> {
+  // Every store applies a decision, but only the leader counts it.
+  const decided = (event: { readonly sectionCount: number; readonly reason: string; readonly cause?: string }): void => {
+    if (isLeading()) store.decided(event);
+  };
+  return observeTypes<StoreEvent>({
+    roleChanged: (event) => store.roleChanged(event),
+    written: (event) => store.written(event),
+    snapshotSent: () => store.snapshot('sent'),
+    snapshotFailed: () => store.snapshot('failed'),
+    snapshotReceived: () => store.snapshot('received'),
+    diskStalled: () => store.diskStalled(),
+    stateDiffers: () => store.stateDiffers(),
+    backupSent: (event) => store.backupSent(event),
+    sectionsAssigned: decided,
+    movePlanned: decided,
+  });
+}
+
+function readRaftStats({ node: { work, members, identity } }: WatchedStore): RaftStats {
+  const { stats, pendingCount } = work;
+  // A replacement may reuse the name of the old member. The newer member then wins.
   const peers = new Map(
     members
       .list()
       .filter(({ id }) => id !== identity.nodeId)
-      .map(({ id, name, lag }) => [name, { name, lag, beats: tally.beatsOf(id) }]),
+      .map(({ id, name, lag }) => [name, { name, lag, heartbeats: stats.heartbeatsOf(id) }]),
   );
-  const { committedCount, failedCount, commits, applies, reads } = tally;
+  const { committedCount, failedCount, commits, applies, reads } = stats;
   return { pendingCount, committedCount, failedCount, commits, applies, reads, peers: [...peers.values()] };
 }
 
-function readingOfInStoreTelemetry({ node }: WatchedInStoreTelemetry): StoreReading {
+function readStore({ node }: WatchedStore): StoreReading {
   const { raft, state, isLeading, transport, members, identity } = node;
   const isLeader = raft.role === 'leader';
   const all = members.list();
-  const countOf = (standing: string): number => state.allocs.filter((alloc) => alloc.state === standing).length;
+  const countOf = (allocState: string): number => state.allocs.filter((alloc) => alloc.state === allocState).length;
   const { term, leaderId, log } = raft;
   return {
     hasLeader: leaderId !== undefined,
@@ -208,7 +216,7 @@ function readingOfInStoreTelemetry({ node }: WatchedInStoreTelemetry): StoreRead
     },
     allocs: { joined: countOf('joined'), draining: countOf('draining'), gone: countOf('gone') },
     isArbiter: isLeading,
-    // From the table that clients get: it is kept for as long as its version is the newest.
+    // Use the routing table, which is cached until its version changes.
     unassignedCount: (state.table()?.runs ?? []).reduce((sum, { alloc, sectionCount }) => sum + (alloc === undefined ? sectionCount : 0), 0),
     version: state.version,
     peers: transport.counts,

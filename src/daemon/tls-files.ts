@@ -6,14 +6,14 @@ import { decodeText } from '../base/text-file.js';
 import type { TlsConfig, TlsFiles } from '../config/tls.js';
 import { readCertificates, type TlsMaterial, usableMaterial } from '../rpc/auth/tls-material.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
-import type { Voice } from './log-lines.js';
+import type { ComponentLog } from './log-lines.js';
 
-/** How often the files are looked at, in ms. A tool that puts them there does so days before the old ones expire. */
-export const LOOK_EVERY_MS = 10_000;
-/** A certificate that ends within this time, in ms, is worth a warning. */
+/** How often the files are checked for changes. Renewal tools replace certificates days before they expire. */
+export const RELOAD_EVERY_MS = 10_000;
+/** A certificate that expires within this time causes a warning. */
 export const EXPIRES_SOON_MS = 14 * 86_400_000;
 
-/** Reads what a node or a command has. Throws INVALID_ARGUMENT, with the file, when one cannot be read. */
+/** Reads the TLS files of a node or command. Throws INVALID_ARGUMENT naming a file that cannot be read. */
 export function readTls({
   ca,
   cert,
@@ -26,7 +26,10 @@ export function readTls({
   return { ca: readPemFile(ca), cert: cert === undefined ? undefined : readPemFile(cert), key: key === undefined ? undefined : readPemFile(key) };
 }
 
-/** Throws INVALID_ARGUMENT unless all that is in the files of a node can be used: one that begins does not begin with half of its roots. */
+/**
+ * Throws INVALID_ARGUMENT unless everything in the files is usable, so that a new node never starts with some CAs
+ * missing.
+ */
 export function requireTls(tls: TlsConfig | undefined): void {
   for (const files of [tls, tls?.peer]) {
     if (files === undefined) continue;
@@ -35,50 +38,56 @@ export function requireTls(tls: TlsConfig | undefined): void {
   }
 }
 
-export interface WatchedFiles {
+interface WatchedFiles {
   readonly identity: TlsIdentity;
   readonly close: () => void;
 }
 
 /**
- * An identity that follows its files. New ones that are no good, or half written, change nothing and are said once; a certificate that ends soon is
- * said when it is read. Throws INVALID_ARGUMENT when they are no good to begin with.
+ * Loads a TLS identity and reloads it when its files change. An invalid or half-written update is logged once and
+ * ignored. Each load warns if the certificate expires soon. Throws INVALID_ARGUMENT if the files are invalid at the
+ * start.
  */
-export function followTls(files: TlsFiles, { clock, log }: { readonly clock: Clock; readonly log: Voice<'security'> }): WatchedFiles {
+export function watchTlsFiles(files: TlsFiles, { clock, log }: { readonly clock: Clock; readonly log: ComponentLog<'security'> }): WatchedFiles {
   let seen = readTls(files);
   const identity = new TlsIdentity(seen, { mayBelieveNobody: true });
   for (const reason of identity.problems) log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
-  warn(identity.material);
-  const close = every(clock, LOOK_EVERY_MS, () => {
+  warnIfExpiring(identity.material);
+  const close = every(clock, RELOAD_EVERY_MS, () => {
     let found: TlsMaterial | undefined;
     try {
       found = readTls(files);
       if (found.ca === seen.ca && found.cert === seen.cert && found.key === seen.key) return;
       identity.replace(found);
-      log.write('info', 'certificateReplaced', { cert: files.cert, ...endOf(identity.material) });
-      warn(identity.material);
+      log.write('info', 'certificateReplaced', { cert: files.cert, ...expiryOf(identity.material) });
+      warnIfExpiring(identity.material);
     } catch (error) {
       log.write('error', 'certificateRefused', { cert: files.cert, reason: messageOf(error) });
     }
-    // What was refused is not tried again until it changes; what could not be read is.
+    // Rejected content is not retried until it changes. A failed read is retried.
     if (found !== undefined) seen = found;
   });
   return { identity, close };
 
-  function warn(material: TlsMaterial): void {
-    const { endsAt, endsInMs } = endOf(material);
+  function warnIfExpiring(material: TlsMaterial): void {
+    const { endsAt, endsInMs } = expiryOf(material);
     if (endsInMs < EXPIRES_SOON_MS) log.write('warn', 'certificateEndsSoon', { cert: files.cert, endsAt, days: Math.floor(endsInMs / 86_400_000) });
   }
 
-  function endOf({ cert }: TlsMaterial): { readonly endsAt: string; readonly endsInMs: number } {
+  function expiryOf({ cert }: TlsMaterial): { readonly endsAt: string; readonly endsInMs: number } {
     const endsAt = cert === undefined ? '' : new X509Certificate(cert).validTo;
     return { endsAt, endsInMs: wallMsOf(endsAt) - clock.wallMs() };
   }
 }
 
+/** The earliest expiry among the certificates in a PEM text, in ms since 1970. */
+export function earliestExpiryMs(pem: string): number {
+  return Math.min(...readCertificates(pem).certificates.map(({ certificate }) => wallMsOf(certificate.validTo)));
+}
+
 /**
- * Reads a file of certificates or of a key as PEM text, also where Windows saved it as UTF-16 or in binary (DER). Throws INVALID_ARGUMENT, with the
- * file, when it cannot be read.
+ * Reads certificates or a key as PEM, converting from UTF-16 or DER as saved by Windows tools. Throws INVALID_ARGUMENT
+ * naming the file if it cannot be read.
  */
 export function readPemFile(file: string): string {
   let bytes: Buffer;
@@ -90,7 +99,7 @@ export function readPemFile(file: string): string {
   return isDer(bytes) ? pemOf(bytes, file) : decodeText(bytes);
 }
 
-/** One sequence that is as long as it says. */
+/** Whether the bytes are exactly one ASN.1 SEQUENCE. */
 function isDer(bytes: Buffer): boolean {
   const [tag, length = 0] = bytes;
   if (tag !== 0x30 || bytes.length < 8) return false;
@@ -99,26 +108,21 @@ function isDer(bytes: Buffer): boolean {
 }
 
 function pemOf(der: Buffer, file: string): string {
-  const ways = [
+  const decoders = [
     () => new X509Certificate(der).toString(),
     ...(['pkcs8', 'pkcs1', 'sec1'] as const).map(
       (type) => () => createPrivateKey({ key: der, format: 'der', type }).export({ type: 'pkcs8', format: 'pem' }).toString(),
     ),
   ];
-  for (const read of ways) {
+  for (const read of decoders) {
     try {
       return read();
     } catch {
-      // It is something else: the next way may read it.
+      // Try the next format.
     }
   }
   throw new SeqError(
     'INVALID_ARGUMENT',
     `the file '${file}' is neither PEM nor a certificate or key in DER; of a .pfx 'openssl pkcs12 -in FILE -nodes' makes PEM`,
   );
-}
-
-/** When the first certificate of a PEM text ends, in ms since 1970. */
-export function firstEndOf(pem: string): number {
-  return Math.min(...readCertificates(pem).certificates.map(({ certificate }) => wallMsOf(certificate.validTo)));
 }

@@ -8,7 +8,7 @@ export function programVersion(): string {
   return version;
 }
 
-/** Where this package is, found through its own name: right from dist/ and from the sources alike. */
+/** The package's root folder. Resolving it by package name works from both dist/ and the sources. */
 export function packageFolder(): string {
   return dirname(createRequire(import.meta.url).resolve('seqsvr/package.json'));
 }

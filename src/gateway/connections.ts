@@ -2,171 +2,220 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
 import type { UnderWay } from '../base/under-way.js';
+import { AbuseTracker } from '../rpc/server/abuse-tracker.js';
 import type { GatewayLimits } from './limits.js';
 import { bodyBytesOf, hasBody } from './request.js';
-import { type Answer, jsonText, PreparedJson } from './response.js';
+import { type HttpResponse, jsonText, PreparedJson } from './response.js';
 
-/** What became of connections, since the gateway started. */
-export interface HttpFigures {
+/**
+ * The penalty for each request that Node still parses after its connection was closed for pipelining too far. A client
+ * that is slightly ahead costs its address about one fault, and a 64 KiB flood of requests costs 50 to 100.
+ */
+const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
+
+/** Connection counters since the gateway started. */
+export interface ConnectionStats {
   openCount: number;
-  /** Above one of the bounds in number, of connections or of the requests of one. */
+  /** Rejected or evicted at a connection limit, closed for pipelining too far, or from a blocked address. */
   refusedCount: number;
   /** Did not send a request in time. */
   lateCount: number;
-  /** Did not read an answer. */
+  /** Did not read a response. */
   unreadCount: number;
-  /** Sent what is no HTTP, or headers that are too long. */
+  /** Sent invalid HTTP or oversized headers. */
   brokenCount: number;
 }
 
-/** Who is connected, and what each waits for. */
+/**
+ * Tracks and limits the gateway's connections and their requests. Thousands of well-behaved clients may share one
+ * address, so an address is blocked only for sustained abuse, as on the gRPC ports.
+ */
 export class Connections {
-  readonly figures: HttpFigures = { openCount: 0, refusedCount: 0, lateCount: 0, unreadCount: 0, brokenCount: 0 };
+  readonly stats: ConnectionStats = { openCount: 0, refusedCount: 0, lateCount: 0, unreadCount: 0, brokenCount: 0 };
   readonly #limits: GatewayLimits;
-  readonly #countOf = new Map<string, number>();
-  readonly #admitted = new Set<Socket>();
-  readonly #exchangesOf = new Map<Socket, Set<Exchange>>();
-  readonly #dismissed = new WeakSet<Socket>();
+  readonly #clock: Clock;
+  readonly #abuse: AbuseTracker;
+  /** The admitted TCP sockets. */
+  readonly #socketsByAddress = new Map<string, Set<Socket>>();
+  /** Connections that have never sent a request, oldest first, keyed by peerOf(). */
+  readonly #unused = new Map<string, { readonly socket: Socket; readonly address: string; readonly sinceMs: number }>();
+  readonly #requestsBySocket = new Map<Socket, Set<HttpRequest>>();
+  /** The requests that have passed start(). */
+  readonly #started = new Set<HttpRequest>();
+  readonly #draining = new WeakSet<Socket>();
+  /** Connections that were closed for pipelining too far, with their addresses. */
+  readonly #offenders = new WeakMap<Socket, string>();
   #inFlightCount = 0;
   #bodyBytesInFlight = 0;
-  /** By address, in the order in which they were cut: until when none of it is taken. */
-  readonly #coolUntilMs = new Map<string, number>();
-  readonly #clock: Pick<Clock, 'nowMs'>;
 
-  constructor(limits: GatewayLimits, clock: Pick<Clock, 'nowMs'>) {
+  constructor(limits: GatewayLimits, clock: Clock) {
     this.#limits = limits;
     this.#clock = clock;
+    this.#abuse = new AbuseTracker(clock);
   }
 
-  /** Connections themselves do not count, but for what each of them is said to have. */
+  /** Open connections do not count as work, but bookkeeping that has outlived its socket does. */
   get underWay(): UnderWay {
-    const requestsOfAll = [...this.#exchangesOf.values()].reduce((sum, exchanges) => sum + exchanges.size, 0);
-    const ofAddresses = [...this.#countOf.values()].reduce((sum, count) => sum + count, 0);
+    const sockets = [...this.#socketsByAddress.values()].flatMap((ofAddress) => [...ofAddress]);
     return {
       requests: this.#inFlightCount,
-      requestsOfConnections: requestsOfAll,
+      startedRequests: this.#started.size,
+      requestsOfConnections: [...this.#requestsBySocket.values()].reduce((sum, requests) => sum + requests.size, 0),
       bodyBytes: this.#bodyBytesInFlight,
-      connectionsWithoutSocket: Math.max(this.figures.openCount, ofAddresses) - this.#admitted.size,
+      connectionsWithoutSocket: Math.max(this.stats.openCount, sockets.length) - sockets.filter(({ destroyed }) => !destroyed).length,
     };
   }
 
-  /** False: it is one too many, and was cut. */
+  /** Admits a new TCP connection, or closes it and returns false. */
   admit(socket: Socket): boolean {
-    const from = socket.remoteAddress ?? '';
-    const ofOne = this.#countOf.get(from) ?? 0;
-    if (this.figures.openCount >= this.#limits.connectionsMax || ofOne >= this.#limits.connectionsOfOneMax || this.#isCooling(from)) {
-      this.figures.refusedCount += 1;
-      socket.destroy();
+    const address = socket.remoteAddress ?? '';
+    if (!this.#abuse.isAllowed(address) || !this.#makeRoom(address)) {
+      this.#reject(socket);
       return false;
     }
-    this.figures.openCount += 1;
-    this.#countOf.set(from, ofOne + 1);
-    this.#admitted.add(socket);
-    socket.once('close', () => this.#onClose(socket, from));
+    const peer = peerOf(socket);
+    const sockets = this.#socketsByAddress.get(address) ?? new Set();
+    this.#socketsByAddress.set(address, sockets.add(socket));
+    this.#unused.set(peer, { socket, address, sinceMs: this.#clock.nowMs() });
+    this.stats.openCount += 1;
+    socket.once('close', () => {
+      this.stats.openCount -= 1;
+      this.#unused.delete(peer);
+      sockets.delete(socket);
+      if (sockets.size === 0) this.#socketsByAddress.delete(address);
+    });
     return true;
   }
 
-  /** Requests come by this socket from now on: by the one that was admitted, or by the secure one above it. */
-  speaksBy(socket: Socket): void {
-    const exchanges = new Set<Exchange>();
-    this.#exchangesOf.set(socket, exchanges);
+  /** Registers the socket that carries the requests: the admitted one, or the TLS socket on top of it. */
+  register(socket: Socket): void {
+    const requests = new Set<HttpRequest>();
+    this.#requestsBySocket.set(socket, requests);
     socket.once('close', () => {
-      this.#exchangesOf.delete(socket);
-      for (const exchange of exchanges) {
-        exchange.abort();
-        this.#end(exchange, exchanges);
+      this.#requestsBySocket.delete(socket);
+      for (const httpRequest of requests) {
+        httpRequest.abort();
+        this.#end(httpRequest, requests);
       }
     });
   }
 
-  /** Cuts all of them, those that have not said a word included. */
-  cutAll(): void {
-    for (const socket of [...this.#exchangesOf.keys(), ...this.#admitted]) socket.destroy();
-  }
-
-  /** What is under way on it is answered, and nothing after that. */
-  dismiss(socket: Socket): void {
-    this.#dismissed.add(socket);
-    if (this.#exchangesOf.get(socket)?.size === 0) socket.destroySoon();
-  }
-
-  /** Undefined: its connection is cut, for it was too far ahead, or has been dismissed. False: it is one too many to be served; refused, it counts until it is over. */
-  begin(exchange: Exchange): boolean | undefined {
-    if (this.#dismissed.has(exchange.socket)) return void exchange.socket.destroy();
-    const ofOne = this.#exchangesOf.get(exchange.socket);
-    if (ofOne === undefined || ofOne.size >= this.#limits.inFlightOfOneMax) {
-      this.figures.refusedCount += 1;
-      this.#cool(exchange.socket.remoteAddress ?? '');
-      exchange.socket.destroy();
+  /**
+   * Counts a request until its response is sent, and returns whether it may wait for start(). Returns `undefined`
+   * after closing a connection that is draining or has pipelined too far.
+   */
+  begin(httpRequest: HttpRequest): boolean | undefined {
+    const { socket } = httpRequest;
+    const pipeline = this.#requestsBySocket.get(socket);
+    if (pipeline === undefined || this.#draining.has(socket)) return void socket.destroy();
+    if (pipeline.size >= this.#limits.pipelineDepthMax) {
+      this.#closeOffender(socket);
       return undefined;
     }
-    const isAdmitted =
-      this.#inFlightCount < this.#limits.inFlightMax && this.#bodyBytesInFlight + this.#bodyBytesOf(exchange) <= this.#limits.bodyBytesInFlightMax;
-    ofOne.add(exchange);
+    if (this.#unused.size > 0) this.#unused.delete(peerOf(socket));
+    // Every connection may queue one request, so that a burst from thousands of clients is served.
+    const mayQueue = pipeline.size === 0 || this.#inFlightCount < this.#limits.inFlightMax;
+    const isAdmitted = mayQueue && this.#bodyBytesInFlight + this.#bodyBytesOf(httpRequest) <= this.#limits.bodyBytesInFlightMax;
+    pipeline.add(httpRequest);
     this.#inFlightCount += 1;
-    this.#bodyBytesInFlight += this.#bodyBytesOf(exchange);
-    exchange.onOver(() => this.#end(exchange, ofOne));
+    this.#bodyBytesInFlight += this.#bodyBytesOf(httpRequest);
+    httpRequest.onEnd(() => this.#end(httpRequest, pipeline));
     return isAdmitted;
   }
 
-  #cool(from: string): void {
-    this.#coolUntilMs.delete(from);
-    this.#coolUntilMs.set(from, this.#clock.nowMs() + this.#limits.coolingMs);
-    const [first] = this.#coolUntilMs.keys();
-    if (first !== undefined && this.#coolUntilMs.size > this.#limits.coolingMax) this.#coolUntilMs.delete(first);
+  /** Returns whether a queued request may be processed now. If not, the gateway is overloaded. */
+  start(httpRequest: HttpRequest): boolean {
+    if (this.#started.size >= this.#limits.inFlightMax) return false;
+    // The client may have disconnected while the request was queued.
+    if (this.#requestsBySocket.get(httpRequest.socket)?.has(httpRequest) === true) this.#started.add(httpRequest);
+    return true;
   }
 
-  #isCooling(from: string): boolean {
-    const untilMs = this.#coolUntilMs.get(from);
-    if (untilMs === undefined) return false;
-    if (untilMs > this.#clock.nowMs()) return true;
-    this.#coolUntilMs.delete(from);
-    return false;
+  /** Accounts for a request that Node parsed from data that it had read before the connection was closed. */
+  discard(socket: Socket): void {
+    const address = this.#offenders.get(socket);
+    if (address !== undefined) this.#abuse.penalize(address, FAULTS_PER_DISCARDED_REQUEST);
   }
 
-  /** Once for each exchange, whatever ends it first. */
-  #end(exchange: Exchange, ofOne: Set<Exchange>): void {
-    if (!ofOne.delete(exchange)) return;
-    this.#inFlightCount -= 1;
-    this.#bodyBytesInFlight -= this.#bodyBytesOf(exchange);
-    if (ofOne.size === 0 && this.#dismissed.has(exchange.socket)) exchange.socket.destroySoon();
-  }
-
-  /** A body that is longer is not read. */
-  #bodyBytesOf({ bodyBytes }: Exchange): number {
-    return Math.min(bodyBytes, this.#limits.bodyBytesMax);
-  }
-
-  /** True when an answer is on its way on that connection: nothing may be written between. */
+  /** Whether a response is being sent on the connection, in which case nothing else may be written to it. */
   isAnswering(socket: Socket): boolean {
-    return [...(this.#exchangesOf.get(socket) ?? [])].some((exchange) => exchange.isAnswered);
+    return [...(this.#requestsBySocket.get(socket) ?? [])].some((httpRequest) => httpRequest.isAnswered);
   }
 
-  /** Cuts the connections whose answers are not read. */
-  cutLate(): void {
-    for (const [socket, exchanges] of this.#exchangesOf) {
-      const late = [...exchanges].filter((exchange) => exchange.isLate(this.#limits.lateChecksMax));
+  /** Closes a connection once its requests in flight are answered, and accepts no further requests on it. */
+  drain(socket: Socket): void {
+    this.#draining.add(socket);
+    if (this.#requestsBySocket.get(socket)?.size === 0) socket.destroySoon();
+  }
+
+  /** Closes the connections whose clients do not read their responses. */
+  closeUnread(): void {
+    for (const [socket, requests] of this.#requestsBySocket) {
+      const late = [...requests].filter((httpRequest) => httpRequest.isLate(this.#limits.lateChecksMax));
       if (late.length === 0) continue;
-      this.figures.unreadCount += 1;
+      this.stats.unreadCount += 1;
       socket.destroy();
     }
   }
 
-  #onClose(socket: Socket, from: string): void {
-    this.#admitted.delete(socket);
-    this.figures.openCount -= 1;
-    const left = (this.#countOf.get(from) ?? 0) - 1;
-    if (left > 0) this.#countOf.set(from, left);
-    else this.#countOf.delete(from);
+  /** Closes all connections, including those still in the TLS handshake. */
+  closeAll(): void {
+    for (const socket of this.#requestsBySocket.keys()) socket.destroy();
+    for (const sockets of this.#socketsByAddress.values()) for (const socket of sockets) socket.destroy();
+  }
+
+  /** Returns whether another connection from `address` fits, evicting the oldest unused connection if necessary. */
+  #makeRoom(address: string): boolean {
+    const isAddressFull = (this.#socketsByAddress.get(address)?.size ?? 0) >= this.#limits.connectionsPerAddressMax;
+    if (!isAddressFull && this.stats.openCount < this.#limits.connectionsMax) return true;
+    const cutoffMs = this.#clock.nowMs() - this.#limits.evictAfterMs;
+    for (const [peer, unused] of this.#unused) {
+      if (unused.sinceMs > cutoffMs) break;
+      if (isAddressFull && unused.address !== address) continue;
+      this.#unused.delete(peer);
+      this.#reject(unused.socket);
+      return true;
+    }
+    return false;
+  }
+
+  /** Closes a connection that has pipelined too far, and penalizes its address. */
+  #closeOffender(socket: Socket): void {
+    const address = socket.remoteAddress ?? '';
+    const wasBlocked = !this.#abuse.isAllowed(address);
+    this.#offenders.set(socket, address);
+    this.#abuse.penalize(address);
+    this.#reject(socket);
+    // Blocking stops only new connections. An attacker could still flood thousands that it opened in advance.
+    if (wasBlocked) for (const other of this.#socketsByAddress.get(address) ?? []) this.#reject(other);
+  }
+
+  #reject(socket: Socket): void {
+    if (!socket.destroyed) this.stats.refusedCount += 1;
+    socket.destroy();
+  }
+
+  /** Releases a request. Idempotent, because both the response and the socket report its end. */
+  #end(httpRequest: HttpRequest, pipeline: Set<HttpRequest>): void {
+    if (!pipeline.delete(httpRequest)) return;
+    this.#started.delete(httpRequest);
+    this.#inFlightCount -= 1;
+    this.#bodyBytesInFlight -= this.#bodyBytesOf(httpRequest);
+    if (pipeline.size === 0 && this.#draining.has(httpRequest.socket)) httpRequest.socket.destroySoon();
+  }
+
+  /** No more than `bodyBytesMax` of a body is ever read. */
+  #bodyBytesOf({ bodyBytes }: HttpRequest): number {
+    return Math.min(bodyBytes, this.#limits.bodyBytesMax);
   }
 }
 
-/** One request and its answer. */
-export class Exchange {
+/** One request and its response. */
+export class HttpRequest {
   readonly request: IncomingMessage;
   readonly startedMs: number;
   readonly socket: Socket;
-  /** How long its body is, as it says itself; Infinity: it does not say. */
+  /** The declared length of the body, or Infinity if it is chunked. */
   readonly bodyBytes: number;
   readonly #response: ServerResponse;
   readonly #abort = new AbortController();
@@ -181,7 +230,7 @@ export class Exchange {
     this.#response = response;
   }
 
-  /** Aborted once the caller has gone away. */
+  /** Aborted when the client disconnects. */
   get signal(): AbortSignal {
     return this.#abort.signal;
   }
@@ -190,16 +239,16 @@ export class Exchange {
     return this.#isAnswered;
   }
 
-  /** Lets a caller that asks first send the body (RFC 9110, 10.1.1); the others send it anyway. */
-  invite(): void {
+  /** Sends 100 Continue if the client waits for it before sending the body (RFC 9110, 10.1.1). */
+  sendContinue(): void {
     if (this.request.headers.expect !== undefined) this.#response.writeContinue();
   }
 
-  /** `isLast`: of its connection. Does nothing when the caller has gone away. */
-  answer({ status, headers, body }: Answer, isLast: boolean): void {
+  /** Sends the response, unless the client has disconnected. `isLast` closes the connection afterwards. */
+  answer({ status, headers, body }: HttpResponse, isLast: boolean): void {
     this.#isAnswered = true;
     const text = body instanceof PreparedJson ? body.text : jsonText(body);
-    // A body that was not read is in the way of the next request.
+    // An unread body would block the next request.
     const isClosing = isLast || (hasBody(this.request) && !this.request.complete);
     this.#response.writeHead(status, {
       'content-type': 'application/json; charset=utf-8',
@@ -212,19 +261,27 @@ export class Exchange {
     this.#response.end(text);
   }
 
-  /** Calls `handle` when the answer has left, or never will. */
-  onOver(handle: () => void): void {
+  /** Calls `handle` once the response has been sent or can no longer be sent. */
+  onEnd(handle: () => void): void {
     this.#response.once('close', handle);
   }
 
-  /** The connection is gone. */
+  /** Called when the connection has closed. */
   abort(): void {
-    this.#abort.abort(new Error('the caller has gone away'));
+    this.#abort.abort(new Error('the client disconnected'));
   }
 
-  /** True once `checksMax` checks found the answer on its way and not read. One that waits for those before it is not on its way yet. */
+  /**
+   * Counts a check and returns whether the response has stayed unread for too long. Checks do not count while it is
+   * queued behind earlier responses.
+   */
   isLate(checksMax: number): boolean {
     if (this.#isAnswered && this.#response.socket !== null) this.#lateCheckCount += 1;
     return this.#lateCheckCount > checksMax;
   }
+}
+
+/** Identifies a connection. A TLS socket has the same key as the TCP socket beneath it. */
+function peerOf({ remoteAddress = '', remotePort = 0 }: Socket): string {
+  return `${remoteAddress} ${remotePort}`;
 }

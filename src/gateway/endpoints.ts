@@ -1,28 +1,26 @@
 import { optional, SeqError } from '../base/errors.js';
 import type { SeqClient } from '../client/client.js';
-import { routeLinesOf, type RoutingTable } from '../model/routing.js';
+import { routeRowsOf, type RoutingTable } from '../model/routing.js';
 import type { Cost } from '../rpc/auth/authenticator.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import * as fields from './fields.js';
-import { type Fields, type JsonSchema, NO_FIELDS as FIELDS_NO_FIELDS, readFields, type ValuesOf } from './fields.js';
-import { ROUTES_PER_ANSWER_MAX } from './limits.js';
+import { type Fields, NO_FIELDS, readFields, type ValuesOf } from './fields.js';
+import { ROUTES_PER_PAGE_MAX } from './limits.js';
 import { errorBody } from './response.js';
 
-const { NO_FIELDS } = fields;
-
-/** All that the gateway answers: paths, what requests may carry, what comes back. The description at /openapi.json is made from it. */
-export const ROUTES: readonly Route[] = [
-  route({
+/** The API endpoints with their paths, fields and handlers. /openapi.json is generated from this table. */
+export const ENDPOINTS: readonly Endpoint[] = [
+  endpoint({
     method: 'POST',
     path: '/v1/uids/{uid}:next',
     name: 'next',
-    doc: 'Takes the next number of a uid, or `count` neighbouring ones. Safe to repeat: a lost answer costs a gap, never a repeat.',
+    doc: 'Allocates the next number of a uid, or `count` consecutive numbers. Safe to retry: a lost response causes a gap, never a duplicate.',
     rpc: '/seqsvr.v1.SeqService/Next',
     isCall: true,
     pathFields: { uid: fields.uidField },
     queryFields: NO_FIELDS,
     bodyFields: { count: fields.countField, floor: fields.floorField, strict: fields.strictField },
-    answers: 'Sequence',
+    responseSchema: 'Sequence',
     example: { path: { uid: '42' }, body: { count: 5 }, answer: { uid: '42', seq: '5', first: '1', last: '5' } },
     costOf: ({ count = 1 }) => ({ opCount: 1, numberCount: count }),
     run: async ({ uid, count, floor, strict }, { backend, limits }) => {
@@ -31,16 +29,16 @@ export const ROUTES: readonly Route[] = [
       return { uid, seq: last, first, last };
     },
   }),
-  route({
+  endpoint({
     method: 'GET',
     path: '/v1/uids/{uid}',
     name: 'current',
-    doc: 'The last number handed out for a uid; hands nothing out. `exact` false: an upper bound, for nothing was handed out since its section changed hands.',
+    doc: 'Returns the last number allocated for a uid without allocating one. If `exact` is false, it is an upper bound because nothing was allocated since the section changed owner.',
     rpc: '/seqsvr.v1.SeqService/Current',
     isCall: true,
     pathFields: { uid: fields.uidField },
     queryFields: { floor: fields.floorField, strict: fields.strictQueryField },
-    answers: 'CurrentSequence',
+    responseSchema: 'CurrentSequence',
     example: { path: { uid: '42' }, answer: { uid: '42', seq: '5', exact: true } },
     costOf: () => ({ opCount: 1, numberCount: 0 }),
     run: async ({ uid, floor, strict }, { backend, limits }) => {
@@ -49,17 +47,17 @@ export const ROUTES: readonly Route[] = [
       return { uid, seq, exact };
     },
   }),
-  route({
+  endpoint({
     method: 'POST',
     path: '/v1/uids:nextMany',
     name: 'nextMany',
-    doc: 'One number for each of many uids, in the order asked. A uid may be there twice and gets two numbers. What fails, fails alone, and the status is 200 all the same.',
+    doc: 'Allocates one number per uid, in input order. A repeated uid gets a different number each time. Items fail individually, and the status is still 200.',
     rpc: '/seqsvr.v1.SeqService/NextMany',
     isCall: true,
     pathFields: NO_FIELDS,
     queryFields: NO_FIELDS,
     bodyFields: { uids: fields.uidsField, strict: fields.strictField },
-    answers: 'SequenceList',
+    responseSchema: 'SequenceList',
     example: {
       path: {},
       body: { uids: ['7', '8', '7'] },
@@ -77,16 +75,16 @@ export const ROUTES: readonly Route[] = [
       return { items: items.map((item, at) => ({ uid: uids[at], ...(item instanceof SeqError ? { error: errorBody(item) } : { seq: item }) })) };
     },
   }),
-  route({
+  endpoint({
     method: 'GET',
     path: '/v1/routes',
     name: 'routes',
-    doc: 'Which AllocSvr serves which sections and uids, as this node knows it; for tools, for every request finds its way by itself.',
+    doc: 'Returns the routing table known to this node. It is meant for tools, since requests are routed automatically.',
     rpc: '/seqsvr.v1.RouteService/GetRoute',
     isCall: false,
     pathFields: NO_FIELDS,
     queryFields: { fromSection: fields.fromSectionField, limit: fields.limitField },
-    answers: 'RoutingTable',
+    responseSchema: 'RoutingTable',
     example: {
       path: {},
       answer: {
@@ -97,92 +95,92 @@ export const ROUTES: readonly Route[] = [
         ],
       },
     },
-    run: ({ fromSection = 0, limit = ROUTES_PER_ANSWER_MAX }, { backend }) => {
+    run: ({ fromSection = 0, limit = ROUTES_PER_PAGE_MAX }, { backend }) => {
       const table = backend().table();
       if (table === undefined) throw new SeqError('UNAVAILABLE', 'this node has no routing table yet', { definite: true });
       const { version, geometry } = table;
-      const routes = routeLinesOf(table, { fromSection, limit: limit + 1 });
+      const routes = routeRowsOf(table, { fromSection, limit: limit + 1 });
       const more = routes.length > limit ? routes.pop()?.firstSection : undefined;
       return { version: versionToWire(version), geometry, routes, ...optional('nextSection', more) };
     },
   }),
 ];
 
-/** What the gateway answers with. */
+/** What the gateway needs from its node. */
 export interface Backend {
   readonly client: Pick<SeqClient, 'nextRange' | 'nextMany' | 'current'>;
-  /** The newest table that its node knows; undefined: none yet. */
+  /** Returns the node's newest routing table, or `undefined` if it has none yet. */
   readonly table: () => RoutingTable | undefined;
-  /** Counts a call against the share of its payer. Throws RESOURCE_EXHAUSTED when that is used up. */
-  readonly charge: (payer: string, cost: Cost) => void;
+  /** Charges a call to a quota. Throws RESOURCE_EXHAUSTED if the quota is used up. */
+  readonly charge: (quotaKey: string, cost: Cost) => void;
 }
 
-/** One request on its way. */
+/** The context of one request. */
 export interface GatewayCall {
   /** Throws UNAVAILABLE while the node starts. */
   readonly backend: () => Backend;
-  /** Throws UNAVAILABLE while the node starts, and once it is leaving. */
+  /** Throws UNAVAILABLE while the node is starting or draining. */
   readonly requireReady: () => void;
-  /** Counts it against the share of its caller. Throws RESOURCE_EXHAUSTED, or UNAVAILABLE while the node starts. */
+  /** Charges the caller's quota. Throws RESOURCE_EXHAUSTED, or UNAVAILABLE while the node starts. */
   readonly charge: (cost: Cost) => void;
-  /** What is left of its time, in ms, and what ends it sooner. Throws TIMEOUT when nothing is. */
+  /** Returns the remaining time and the request's abort signal. Throws TIMEOUT if no time remains. */
   readonly limits: () => { readonly timeoutMs: number; readonly signal: AbortSignal };
 }
 
-/** What a request carried, not yet read. */
+/** The values of a request before validation. */
 export interface RawRequest {
   readonly path: Readonly<Record<string, unknown>>;
   readonly query: Readonly<Record<string, unknown>>;
   readonly body: Readonly<Record<string, unknown>>;
 }
 
-/** A request and what is answered, for the description; a test sends it. */
+/** An example request and response for the OpenAPI description. A test verifies it. */
 export interface Example {
   readonly path: Readonly<Record<string, string>>;
   readonly body?: object;
   readonly answer: object;
 }
 
-/** What is known of a route, but for how it is answered. */
-interface Described {
+/** The metadata of an endpoint. */
+interface EndpointInfo {
   readonly method: 'GET' | 'POST';
-  /** `{name}`: one of `pathFields`. */
+  /** Each `{name}` refers to one of `pathFields`. */
   readonly path: string;
   readonly name: string;
   readonly doc: string;
-  /** The gRPC method that does the same, by its path on the wire: who may call that one may ask for this (rpc/auth/access.ts). */
+  /** The full name of the equivalent gRPC method, whose access rule also applies to this endpoint. */
   readonly rpc: string;
-  /** It waits for others, so its caller may say for how long. */
+  /** Whether the endpoint calls the cluster and therefore accepts a timeout. */
   readonly isCall: boolean;
-  /** Name of a schema in SCHEMAS. */
-  readonly answers: string;
-  /** Undefined: what is answered is too long for one. */
+  /** The name of the response schema in SCHEMAS. */
+  readonly responseSchema: string;
+  /** Omitted if the response is too long to show. */
   readonly example?: Example;
 }
 
-/** One thing that the gateway answers. */
-export interface Route extends Described {
+/** One method and path that the gateway serves. */
+export interface Endpoint extends EndpointInfo {
   readonly pathFields: Fields;
   readonly queryFields: Fields;
-  /** Undefined: it has no body. */
+  /** `undefined` if the endpoint accepts no body. */
   readonly bodyFields: Fields | undefined;
   /** Rejects with a SeqError. */
   readonly answer: (raw: RawRequest, call: GatewayCall) => Promise<object>;
 }
 
-/** A route as it is written down: `run` gets what its fields have read. */
-interface Spec<Path extends Fields, Query extends Fields, Body extends Fields> extends Described {
+/** The definition of an endpoint. `run` receives the parsed values of its fields. */
+interface EndpointSpec<Path extends Fields, Query extends Fields, Body extends Fields> extends EndpointInfo {
   readonly pathFields: Path;
   readonly queryFields: Query;
   readonly bodyFields?: Body;
-  /** What it counts for. Undefined: nothing, as on the gRPC port. */
+  /** The quota cost of a request. Omitted if the equivalent gRPC method is free. */
   readonly costOf?: (values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>) => Cost;
   readonly run: (values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>, call: GatewayCall) => object | Promise<object>;
 }
 
-export function route<Path extends Fields, Query extends Fields, Body extends Fields = typeof FIELDS_NO_FIELDS>(
-  spec: Spec<Path, Query, Body>,
-): Route {
+export function endpoint<Path extends Fields, Query extends Fields, Body extends Fields = typeof NO_FIELDS>(
+  spec: EndpointSpec<Path, Query, Body>,
+): Endpoint {
   const { run, costOf, ...rest } = spec;
   return {
     ...rest,
@@ -190,16 +188,10 @@ export function route<Path extends Fields, Query extends Fields, Body extends Fi
     answer: async (raw, call) => {
       const path = readFields(spec.pathFields, raw.path, 'the path');
       const query = readFields(spec.queryFields, raw.query, 'the query');
-      const body = readFields(spec.bodyFields ?? (FIELDS_NO_FIELDS as Body), raw.body, 'the body');
+      const body = readFields(spec.bodyFields ?? (NO_FIELDS as Body), raw.body, 'the body');
       const values = { ...path, ...query, ...body };
       if (costOf !== undefined) call.charge(costOf(values));
       return run(values, call);
     },
   };
-}
-
-/** An object in JSON whose keys are all there, and no other. `optional`: those that may be absent. */
-export function objectSchema(properties: Readonly<Record<string, JsonSchema>>, optional: readonly string[] = []): JsonSchema {
-  const required = Object.keys(properties).filter((key) => !optional.includes(key));
-  return { type: 'object', properties, required, additionalProperties: false };
 }

@@ -2,17 +2,17 @@ import { SeqError, show } from '../base/errors.js';
 import { SECTIONS_MAX } from '../model/geometry.js';
 import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../model/ids.js';
 import { RANGE_COUNT_MAX } from '../rpc/limits.js';
-import { ROUTES_PER_ANSWER_MAX, UIDS_PER_BODY_MAX } from './limits.js';
+import { ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.js';
 
-/** JSON Schema, as OpenAPI 3.1 has it. */
+/** JSON Schema in the dialect of OpenAPI 3.1. */
 export type JsonSchema = Readonly<Record<string, unknown>>;
 
-/** One value that a request may carry: how it is described, and how it is read. */
+/** A request field with its documentation and its parser. */
 export interface Field<Value> {
   readonly doc: string;
   readonly schema: JsonSchema;
   readonly isRequired: boolean;
-  /** `raw` is what JSON has, or text from a path or a query; undefined: it is not there. Throws INVALID_ARGUMENT. */
+  /** `raw` is a JSON value, a string from the path or query, or `undefined` if absent. Throws INVALID_ARGUMENT. */
   readonly parse: (raw: unknown) => Value;
 }
 
@@ -20,12 +20,12 @@ export type Fields = Readonly<Record<string, Field<unknown>>>;
 
 export const NO_FIELDS = {} as const satisfies Fields;
 
-/** What a request carried, read by its fields. */
+/** The parsed values of a set of fields. */
 export type ValuesOf<Of extends Fields> = { readonly [Key in keyof Of]: Of[Key] extends Field<infer Value> ? Value : never };
 
-/** A decimal number that JSON must have as text: most readers of JSON lose the digits of a bare one above 2^53. */
+/** 64-bit numbers are decimal strings, because most JSON parsers lose precision above 2^53. */
 const DECIMAL = /^(0|-?[1-9]\d{0,39})$/;
-/** How it is written within its range; the range itself is beyond what a pattern can say. */
+/** The patterns only bound the number of digits. The parsers check the exact range. */
 const SEQ_PATTERN = '^(0|[1-9]\\d{0,18})$';
 const UID_PATTERN = '^(0|[1-9]\\d{0,19})$';
 
@@ -40,13 +40,13 @@ export const uidField: Field<Uid> = {
 };
 
 export const countField = optionalField<number>({
-  doc: 'How many neighbouring numbers: `first` to `last`. Default 1.',
+  doc: 'How many consecutive numbers to allocate, from `first` to `last`. Default 1.',
   schema: { type: 'integer', minimum: 1, maximum: RANGE_COUNT_MAX },
   parse: (raw) => parseCount(raw, RANGE_COUNT_MAX),
 });
 
 export const floorField = optionalField<bigint>({
-  doc: 'The highest number that the caller has stored for the uid: the answer lies above it (`current`: not below it), or the call fails.',
+  doc: 'The highest number that the caller has stored for the uid. The call returns a larger number (for `current`, at least this one) or fails.',
   schema: SEQ_SCHEMA,
   parse: (raw) => {
     const floor = BigInt(decimal(raw, 'floor'));
@@ -55,7 +55,7 @@ export const floorField = optionalField<bigint>({
   },
 });
 
-const STRICT_DOC = 'true: ownership is confirmed by a quorum of stores after the request came, so that order holds whatever clocks do.';
+const STRICT_DOC = 'If true, a quorum of stores confirms ownership after the request arrives, so that ordering does not depend on clocks.';
 
 export const strictField = optionalField<boolean>({
   doc: STRICT_DOC,
@@ -66,7 +66,7 @@ export const strictField = optionalField<boolean>({
   },
 });
 
-/** The same in a query, where everything is text. */
+/** `strict` as a query parameter, where every value is a string. */
 export const strictQueryField = optionalField<boolean>({
   doc: STRICT_DOC,
   schema: { type: 'boolean' },
@@ -77,7 +77,7 @@ export const strictQueryField = optionalField<boolean>({
 });
 
 export const uidsField: Field<readonly Uid[]> = {
-  doc: 'The user keys; one may be there twice.',
+  doc: 'The user keys; duplicates are allowed.',
   schema: { type: 'array', minItems: 1, maxItems: UIDS_PER_BODY_MAX, items: uidField.schema },
   isRequired: true,
   parse: (raw) => {
@@ -88,18 +88,18 @@ export const uidsField: Field<readonly Uid[]> = {
 };
 
 export const fromSectionField = optionalField<number>({
-  doc: 'The first section to tell of. Default 0.',
+  doc: 'The first section to return. Default 0.',
   schema: { type: 'integer', minimum: 0, maximum: SECTIONS_MAX },
-  parse: (raw) => wholeText(raw, { what: 'fromSection', min: 0, max: SECTIONS_MAX }),
+  parse: (raw) => parseInteger(raw, { what: 'fromSection', min: 0, max: SECTIONS_MAX }),
 });
 
 export const limitField = optionalField<number>({
-  doc: `How many lines at most. Default ${ROUTES_PER_ANSWER_MAX}.`,
-  schema: { type: 'integer', minimum: 1, maximum: ROUTES_PER_ANSWER_MAX },
-  parse: (raw) => wholeText(raw, { what: 'limit', min: 1, max: ROUTES_PER_ANSWER_MAX }),
+  doc: `The maximum number of entries. Default ${ROUTES_PER_PAGE_MAX}.`,
+  schema: { type: 'integer', minimum: 1, maximum: ROUTES_PER_PAGE_MAX },
+  parse: (raw) => parseInteger(raw, { what: 'limit', min: 1, max: ROUTES_PER_PAGE_MAX }),
 });
 
-/** Reads what a request carried. A key that no field has is refused: misspelt, it would silently change nothing. */
+/** Parses the fields of a request. Rejects unknown keys, so that a misspelt key is not silently ignored. */
 export function readFields<Of extends Fields>(fields: Of, raw: Readonly<Record<string, unknown>>, what: string): ValuesOf<Of> {
   for (const key of Object.keys(raw)) {
     if (!Object.hasOwn(fields, key)) throw invalid(`${what} has an unknown key ${show(key)}; known are: ${Object.keys(fields).join(', ') || 'none'}`);
@@ -112,8 +112,8 @@ function optionalField<Value>(field: Omit<Field<Value>, 'isRequired'>): Field<Va
   return { ...field, isRequired: false, parse: (raw) => (raw === undefined ? undefined : field.parse(raw)) };
 }
 
-/** A whole number in a query. */
-function wholeText(raw: unknown, { what, min, max }: { readonly what: string; readonly min: number; readonly max: number }): number {
+/** Parses an integer query parameter. */
+function parseInteger(raw: unknown, { what, min, max }: { readonly what: string; readonly min: number; readonly max: number }): number {
   const value = typeof raw === 'string' && /^\d{1,15}$/.test(raw) ? Number(raw) : Number.NaN;
   if (!(value >= min && value <= max)) throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(raw)}`);
   return value;

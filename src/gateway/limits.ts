@@ -1,54 +1,54 @@
-/** What the gateway takes. Each is a decision; what is above is refused with a status, or cut where nobody would read one. */
+/** The gateway's limits. Exceeding one yields an error status, or closes the connection if none could be delivered. */
 export interface GatewayLimits {
-  /** Request line and headers, in bytes. */
+  /** Size of the request line and headers together. */
   readonly headerBytesMax: number;
-  /** Headers of one request. */
+  /** Headers per request. */
   readonly headerCountMax: number;
-  /** Body of a request, in bytes. */
+  /** Size of one request body. */
   readonly bodyBytesMax: number;
-  /** Bodies of all requests in flight, in bytes: what is in them is work, and whoever waits for answers needs few at once. */
+  /** Total size of the bodies of all requests in flight, which bounds the work that they represent. */
   readonly bodyBytesInFlightMax: number;
-  /** How long a connection may take to send the headers of its request, its first byte included, in ms. */
+  /** Time to receive a request's headers, including the wait for the first byte. */
   readonly headersMaxMs: number;
-  /** How long a request may take to arrive, headers and body, in ms; at least `headersMaxMs`. */
+  /** Time to receive a whole request; at least `headersMaxMs`. */
   readonly requestMaxMs: number;
-  /** How often what is late is looked for, in ms: requests that do not arrive, and answers that nobody reads. */
+  /** Interval between checks for incomplete requests and unread responses. */
   readonly lateCheckEveryMs: number;
-  /** Answers that their client has not read at this many checks are cut with their connection. */
+  /** A connection is closed if a response stays unread for more than this many checks. */
   readonly lateChecksMax: number;
-  /** How long an idle connection is kept for another request, in ms: longer than balancers keep theirs, 60 s as a rule, or one sends a request into its end. */
+  /** Idle timeout. It exceeds the usual 60 s of load balancers, so that they never reuse a connection as it closes. */
   readonly keepAliveMs: number;
-  /** Requests of one connection; after the last it is closed, so that a balancer can move its client. */
+  /** A connection is closed after this many requests, so that a load balancer can move its client. */
   readonly requestsPerConnectionMax: number;
-  /** Connections at once. */
+  /** Open connections. A further connection evicts one that has never sent a request, or is closed. */
   readonly connectionsMax: number;
-  /** Those from one address: a proxy needs many, but never all that there is room for. */
-  readonly connectionsOfOneMax: number;
-  /** Requests that are being answered, in all. */
+  /** Open connections per address. Thousands of clients may share an address, but it cannot take the whole capacity. */
+  readonly connectionsPerAddressMax: number;
+  /** Requests being processed or waiting for their response to be read. */
   readonly inFlightMax: number;
-  /** Those of one connection: who sends the next before the answer to the last (pipelining) and is further ahead is cut. */
-  readonly inFlightOfOneMax: number;
-  /** No other connection of its address is taken for so long then, in ms: what came in one packet with the last request was parsed all the same. */
-  readonly coolingMs: number;
-  /** Addresses that are remembered for it; beyond, the one that was cut first is forgotten. */
-  readonly coolingMax: number;
-  /** Requests that begin to be answered in one turn of the event loop: gRPC and leases live in it, too. */
-  readonly beginsPerTurnMax: number;
-  /** How long a request may wait for its answer unless it says so, and at most, in ms. */
+  /** Pipelined requests per connection. Exceeding it closes the connection and penalizes its address. */
+  readonly pipelineDepthMax: number;
+  /** How long a new connection is safe from eviction. Its host may be busy opening thousands of others. */
+  readonly evictAfterMs: number;
+  /** Connections that the kernel may queue. After a restart, all clients reconnect at once. */
+  readonly backlog: number;
+  /** Requests started per turn of the event loop, which also has to serve gRPC and renew leases. */
+  readonly startsPerTurnMax: number;
+  /** Default and maximum timeout of a call. */
   readonly timeoutDefaultMs: number;
   readonly timeoutMaxMs: number;
-  /** Once nobody has asked a gateway that is leaving for so long, in ms, everybody knows that it is. */
+  /** A draining gateway assumes that load balancers have noticed once it receives no call for this long. */
   readonly quietMs: number;
-  /** How long it is waited for that, in ms: more than three probes of HAProxy take, which has 2 s between them. */
-  readonly leaveMaxMs: number;
-  /** How long requests under way may take to end when the gateway closes, in ms; then they are cut. */
+  /** The longest wait for that quiet period. It covers three HAProxy health checks, which are 2 s apart. */
+  readonly quietWaitMaxMs: number;
+  /** Time for requests in flight to finish when the gateway stops. Then their connections are closed. */
   readonly drainMs: number;
 }
 
-/** Uids of one nextMany: a client of ours takes more, but an answer in JSON is long. */
+/** Uids per `nextMany` request. SeqClient accepts more, but JSON responses are large. */
 export const UIDS_PER_BODY_MAX = 1_000;
-/** Lines of a routing table in one answer; the rest is asked for again. */
-export const ROUTES_PER_ANSWER_MAX = 1_000;
+/** Routing table entries per page. */
+export const ROUTES_PER_PAGE_MAX = 1_000;
 
 export const GATEWAY_LIMITS: GatewayLimits = {
   headerBytesMax: 8 * 1024,
@@ -61,16 +61,16 @@ export const GATEWAY_LIMITS: GatewayLimits = {
   lateChecksMax: 6,
   keepAliveMs: 75_000,
   requestsPerConnectionMax: 100_000,
-  connectionsMax: 1_024,
-  connectionsOfOneMax: 512,
+  connectionsMax: 12_288,
+  connectionsPerAddressMax: 8_192,
   inFlightMax: 1_024,
-  inFlightOfOneMax: 8,
-  coolingMs: 10_000,
-  coolingMax: 10_000,
-  beginsPerTurnMax: 16,
+  pipelineDepthMax: 8,
+  evictAfterMs: 1_000,
+  backlog: 4_096,
+  startsPerTurnMax: 16,
   timeoutDefaultMs: 5_000,
   timeoutMaxMs: 30_000,
   quietMs: 1_000,
-  leaveMaxMs: 8_000,
+  quietWaitMaxMs: 8_000,
   drainMs: 2_000,
 };

@@ -1,38 +1,38 @@
 import { type ErrorCode, ERRORS } from '../base/errors.js';
 import { ACCESS } from '../rpc/auth/access.js';
-import { type Example, objectSchema, route, type Route, ROUTES } from './endpoints.js';
+import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
 import { type Fields, type JsonSchema, NO_FIELDS, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
 import { GATEWAY_LIMITS } from './limits.js';
 import { HTTP_STATUS, PreparedJson } from './response.js';
 
-/** The header, and the parameter of a query, that say how long a caller waits. */
+/** The header and the query parameter that set a call's timeout. */
 export const TIMEOUT_HEADER = 'Seqsvr-Timeout';
 export const TIMEOUT_PARAMETER = 'timeout';
 
 let prepared: PreparedJson | undefined;
 
-/** Words between our own parts: a client of ours follows them and shows them to nobody. */
+/** Error codes that SeqClient handles itself, so HTTP clients never see them. */
 const INTERNAL: readonly ErrorCode[] = ['NOT_OWNER', 'NOT_LEADER'];
 
-/** All routes that there are: those of the table, the one that load balancers ask, and the one that describes them. */
-export const ALL_ROUTES: readonly Route[] = [
-  ...ROUTES,
-  route({
+/** The API endpoints plus the readiness check and the OpenAPI description. */
+export const ALL_ENDPOINTS: readonly Endpoint[] = [
+  ...ENDPOINTS,
+  endpoint({
     method: 'GET',
     path: '/readyz',
     name: 'ready',
-    doc: 'Whether requests should come here: 503 while the node starts, and from the moment when it begins to stop. It still serves until it has stopped.',
+    doc: 'Readiness check for load balancers. Returns 503 while the node is starting or draining. A draining node serves requests until it stops.',
     rpc: '/grpc.health.v1.Health/Check',
     isCall: false,
     pathFields: NO_FIELDS,
     queryFields: NO_FIELDS,
-    answers: 'Readiness',
+    responseSchema: 'Readiness',
     run: (_values, { requireReady }) => {
       requireReady();
       return { ready: true };
     },
   }),
-  route({
+  endpoint({
     method: 'GET',
     path: '/openapi.json',
     name: 'describe',
@@ -41,26 +41,22 @@ export const ALL_ROUTES: readonly Route[] = [
     isCall: false,
     pathFields: NO_FIELDS,
     queryFields: NO_FIELDS,
-    answers: 'Description',
+    responseSchema: 'Description',
     run: () => (prepared ??= new PreparedJson(OPENAPI)),
   }),
 ];
 
 const UID = UID_SCHEMA;
 const SEQ = SEQ_SCHEMA;
-
 const UINT64: JsonSchema = { type: 'string', pattern: '^(0|[1-9]\\d{0,19})$' };
-
 const COUNT: JsonSchema = { type: 'integer', minimum: 0 };
-
 const TEXT: JsonSchema = { type: 'string' };
+const EPOCH: JsonSchema = { ...UINT64, description: 'Increases whenever the section changes owner.' };
 
-const EPOCH: JsonSchema = { ...UINT64, description: 'Counts the owners of a section.' };
-
-/** What answers look like, by name. */
+/** The response schemas by name. */
 export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
-  Sequence: objectSchema({ uid: UID, seq: { ...SEQ, description: 'The last number handed out: `last`.' }, first: SEQ, last: SEQ }),
-  CurrentSequence: objectSchema({ uid: UID, seq: SEQ, exact: { type: 'boolean', description: 'false: `seq` is an upper bound.' } }),
+  Sequence: objectSchema({ uid: UID, seq: { ...SEQ, description: 'The last allocated number; equal to `last`.' }, first: SEQ, last: SEQ }),
+  CurrentSequence: objectSchema({ uid: UID, seq: SEQ, exact: { type: 'boolean', description: 'If false, `seq` is an upper bound.' } }),
   SequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('SequenceItem'), ref('FailedItem')] } } }),
   SequenceItem: objectSchema({ uid: UID, seq: SEQ }),
   FailedItem: objectSchema({ uid: UID, error: ref('Error') }),
@@ -69,7 +65,7 @@ export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       version: objectSchema({ generation: UINT64, value: UINT64 }),
       geometry: objectSchema({ firstUid: UID, lastUid: UID, uidsPerSection: COUNT }),
       routes: { type: 'array', items: ref('SectionRoute') },
-      nextSection: { ...COUNT, description: 'There is more: ask again with `fromSection` of this.' },
+      nextSection: { ...COUNT, description: 'Present if there are more entries. Pass it as `fromSection` to get the next page.' },
     },
     ['nextSection'],
   ),
@@ -78,8 +74,8 @@ export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
     lastSection: COUNT,
     firstUid: UID,
     lastUid: UID,
-    alloc: { ...TEXT, description: "The AllocSvr that serves them; '' while nobody does." },
-    address: { ...TEXT, description: 'Its gRPC address.' },
+    alloc: { ...TEXT, description: "The AllocSvr that owns the sections, or '' if they have no owner." },
+    address: { ...TEXT, description: 'The gRPC address of the owner.' },
     epoch: EPOCH,
   }),
   Error: objectSchema(
@@ -87,17 +83,20 @@ export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       code: { type: 'string', enum: [...Object.keys(ERRORS), 'INTERNAL'] },
       message: TEXT,
       retryable: { type: 'boolean', description: 'The same request may succeed later.' },
-      definite: { type: 'boolean', description: 'true: nothing was handed out. false: a number may have been taken and lost, which costs a gap.' },
-      retryAfterMs: { ...COUNT, description: 'When to come again, where the server says so.' },
+      definite: {
+        type: 'boolean',
+        description: 'If true, nothing was allocated. If false, a number may have been allocated and lost, which causes a gap.',
+      },
+      retryAfterMs: { ...COUNT, description: 'The suggested delay before a retry, if any.' },
     },
     ['retryAfterMs'],
   ),
-  Readiness: objectSchema({ ready: { type: 'boolean', description: 'true; who is not answers 503.' } }),
+  Readiness: objectSchema({ ready: { type: 'boolean', description: 'Always true. A node that is not ready responds with 503.' } }),
   Description: { type: 'object', description: 'OpenAPI 3.1.' },
   ErrorAnswer: objectSchema({ error: ref('Error') }),
 };
 
-/** The gateway in OpenAPI 3.1, made from the routes. */
+/** The OpenAPI 3.1 description, generated from the endpoints. */
 export const OPENAPI = {
   openapi: '3.1.0',
   info: {
@@ -105,14 +104,14 @@ export const OPENAPI = {
     version: '1',
     summary: 'Every uid has a 64-bit number that only ever grows.',
     description:
-      'Numbers of 64 bits are text in both directions, for most readers of JSON lose their last digits. Gaps are allowed, so differences are not counts. ' +
-      'An unknown key of a body or a query is refused. Repeating a request is always safe.',
+      '64-bit numbers are strings in both directions, because most JSON parsers would lose precision. Gaps are allowed, so differences are not counts. ' +
+      'Unknown keys in a body or query are rejected. Retrying a request is always safe.',
     license: { name: 'Apache-2.0', identifier: 'Apache-2.0' },
   },
   servers: [{ url: '/' }],
-  // Any of them; a gateway without TLS asks for none.
+  // Either scheme is sufficient, and a gateway without TLS requires neither.
   security: [{ certificate: [] }, { token: [] }, {}],
-  paths: pathsOf(ALL_ROUTES),
+  paths: pathsOf(ALL_ENDPOINTS),
   components: {
     securitySchemes: {
       certificate: { type: 'mutualTLS', description: 'A certificate with a URI `seqsvr://ROLE/NAME` among its alternative names.' },
@@ -123,13 +122,13 @@ export const OPENAPI = {
   },
 };
 
-function pathsOf(routes: readonly Route[]): Record<string, Record<string, object>> {
+function pathsOf(endpoints: readonly Endpoint[]): Record<string, Record<string, object>> {
   const paths: Record<string, Record<string, object>> = {};
-  for (const one of routes) paths[one.path] = { ...paths[one.path], [one.method.toLowerCase()]: operationOf(one) };
+  for (const one of endpoints) paths[one.path] = { ...paths[one.path], [one.method.toLowerCase()]: operationOf(one) };
   return paths;
 }
 
-function operationOf({ name, doc, rpc, isCall, pathFields, queryFields, bodyFields, answers, example }: Route): object {
+function operationOf({ name, doc, rpc, isCall, pathFields, queryFields, bodyFields, responseSchema, example }: Endpoint): object {
   const parameters = [
     ...parametersOf('path', pathFields, example?.path),
     ...parametersOf('query', queryFields),
@@ -138,11 +137,11 @@ function operationOf({ name, doc, rpc, isCall, pathFields, queryFields, bodyFiel
   return {
     operationId: name,
     summary: doc,
-    description: `With TLS for the roles ${rolesOf(rpc)}.`,
+    description: `Roles allowed when TLS is enabled: ${rolesOf(rpc)}.`,
     ...(parameters.length === 0 ? {} : { parameters }),
     ...(bodyFields === undefined ? {} : { requestBody: bodyOf(bodyFields, example) }),
     responses: {
-      200: { description: 'It is as asked.', content: jsonOf(ref(answers), example?.answer) },
+      200: { description: 'Success.', content: jsonOf(ref(responseSchema), example?.answer) },
       default: { $ref: '#/components/responses/Error' },
     },
   };
@@ -153,10 +152,10 @@ function rolesOf(rpc: string): string {
   return roles === 'anyone' ? roles : roles.join(', ');
 }
 
-function parametersOf(place: 'path' | 'query', fields: Fields, examples: Readonly<Record<string, string>> = {}): object[] {
+function parametersOf(location: 'path' | 'query', fields: Fields, examples: Readonly<Record<string, string>> = {}): object[] {
   return Object.entries(fields).map(([name, { doc, schema, isRequired }]) => ({
     name,
-    in: place,
+    in: location,
     required: isRequired,
     description: doc,
     schema,
@@ -166,7 +165,7 @@ function parametersOf(place: 'path' | 'query', fields: Fields, examples: Readonl
 
 function timeoutParameters(): object[] {
   const { timeoutDefaultMs, timeoutMaxMs } = GATEWAY_LIMITS;
-  const description = `How long the caller waits: 1ms to ${timeoutMaxMs / 1_000}s, with its unit; by default ${timeoutDefaultMs / 1_000}s. Said in one place.`;
+  const description = `The timeout of the call: 1ms to ${timeoutMaxMs / 1_000}s, with its unit; by default ${timeoutDefaultMs / 1_000}s. Use either the query parameter or the header.`;
   const schema = { type: 'string', pattern: '^\\d{1,6}(ms|s)$' };
   return [
     { name: TIMEOUT_PARAMETER, in: 'query', required: false, description, schema },
@@ -184,11 +183,17 @@ function jsonOf(schema: JsonSchema, example?: object): object {
   return { 'application/json': { schema, ...(example === undefined ? {} : { example }) } };
 }
 
-/** Which status comes with which codes. */
+/** Lists the HTTP status of each error code. */
 function errorsText(): string {
   const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => !INTERNAL.includes(code));
   const lines = codes.map((code) => `- ${HTTP_STATUS[code]} \`${code}\`: ${ERRORS[code].doc}`).sort();
-  return `Why not. A request that is wrong as HTTP has 404, 405, 408, 413, 415 or 431 instead of 400.\n\n${lines.join('\n')}`;
+  return `The request failed. HTTP-specific errors have the status 404, 405, 408, 413, 415 or 431 instead of 400.\n\n${lines.join('\n')}`;
+}
+
+/** Returns the schema of an object with exactly these properties, all required except those in `optional`. */
+function objectSchema(properties: Readonly<Record<string, JsonSchema>>, optional: readonly string[] = []): JsonSchema {
+  const required = Object.keys(properties).filter((key) => !optional.includes(key));
+  return { type: 'object', properties, required, additionalProperties: false };
 }
 
 export function ref(name: string): JsonSchema {

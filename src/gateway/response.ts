@@ -1,15 +1,15 @@
 import { type ErrorCode, optional, SeqError } from '../base/errors.js';
 
-/** The HTTP status of each of our codes. A refusal that HTTP has a better one for carries it as an HttpRefusal. */
+/** The HTTP status of each error code. An HttpError overrides it with a more specific one. */
 export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
   INVALID_ARGUMENT: 400,
-  // The request is well-formed; the counter that it is about is at its end.
+  // The request is valid, but the counter has reached its maximum.
   OUT_OF_RANGE: 409,
   NOT_OWNER: 503,
   NOT_LEADER: 503,
   UNAVAILABLE: 503,
   TIMEOUT: 504,
-  // Nobody reads it: the caller has gone. What proxies write into their logs then.
+  // The status that proxies log when a client has disconnected.
   ABORTED: 499,
   RESOURCE_EXHAUSTED: 429,
   UNAUTHENTICATED: 401,
@@ -19,16 +19,16 @@ export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
   CLOSED: 503,
 };
 
-/** What is answered: a status, headers of its own, and a value that becomes JSON (bigints as decimal text). */
-export interface Answer {
+/** A response before serialization. The body becomes JSON, with bigints as decimal strings. */
+export interface HttpResponse {
   readonly status: number;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body: object;
 }
 
-/** A request that is wrong as HTTP: its status says more than that of its code. */
-export class HttpRefusal extends Error {
-  override readonly name = 'HttpRefusal';
+/** An HTTP-specific error whose status is more precise than that of its error code. */
+export class HttpError extends Error {
+  override readonly name = 'HttpError';
   readonly status: number;
   readonly error: SeqError;
   readonly headers: Readonly<Record<string, string>>;
@@ -41,38 +41,38 @@ export class HttpRefusal extends Error {
   }
 }
 
-export function refusal(status: number, message: string, headers: Readonly<Record<string, string>> = {}): HttpRefusal {
-  return new HttpRefusal(status, new SeqError('INVALID_ARGUMENT', message), headers);
+export function httpError(status: number, message: string, headers: Readonly<Record<string, string>> = {}): HttpError {
+  return new HttpError(status, new SeqError('INVALID_ARGUMENT', message), headers);
 }
 
-/** The answer to a request that failed with `error`. Anything that is neither of the two classes is a bug: the caller learns only that. */
-export function answerToError(error: unknown): Answer {
-  if (error instanceof HttpRefusal) return answer(error.error, error.status, error.headers);
-  if (error instanceof SeqError) return answer(error, HTTP_STATUS[error.code], {});
-  return { status: 500, body: { error: { code: 'INTERNAL', message: 'this is a bug; the log of the node says more' } } };
+/** Builds an error response. Anything but a SeqError or HttpError is a bug, and its details are not exposed. */
+export function errorResponse(error: unknown): HttpResponse {
+  if (error instanceof HttpError) return responseFor(error.error, error.status, error.headers);
+  if (error instanceof SeqError) return responseFor(error, HTTP_STATUS[error.code], {});
+  return { status: 500, body: { error: { code: 'INTERNAL', message: 'internal error; see the log of the node for details' } } };
 }
 
-/** An error as JSON has it. */
+/** Returns the JSON form of an error. */
 export function errorBody(error: SeqError): object {
   const { code, message, retryable, definite, retryAfterMs } = error;
   return { code, message, retryable, definite, ...optional('retryAfterMs', retryAfterMs) };
 }
 
-function answer(error: SeqError, status: number, headers: Readonly<Record<string, string>>): Answer {
+function responseFor(error: SeqError, status: number, headers: Readonly<Record<string, string>>): HttpResponse {
   const { retryAfterMs } = error;
-  // HTTP has whole seconds; rounded up, so that nobody comes too early.
+  // Retry-After has whole seconds. Round up so that clients do not retry too early.
   const after = retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(retryAfterMs / 1000)) };
-  // Asked for with every 401 (RFC 9110, 15.5.2).
-  const how = status === 401 ? { 'www-authenticate': 'Bearer' } : {};
-  return { status, headers: { ...after, ...how, ...headers }, body: { error: errorBody(error) } };
+  // Every 401 requires this header (RFC 9110, 15.5.2).
+  const challenge = status === 401 ? { 'www-authenticate': 'Bearer' } : {};
+  return { status, headers: { ...after, ...challenge, ...headers }, body: { error: errorBody(error) } };
 }
 
-/** JSON whose 64-bit numbers are decimal text. */
+/** Serializes to JSON with bigints as decimal strings. */
 export function jsonText(value: object): string {
   return `${JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? part.toString() : part))}\n`;
 }
 
-/** An answer that is always the same: made into text once, for it is long. */
+/** A large, constant response body that is serialized only once. */
 export class PreparedJson {
   readonly text: string;
 

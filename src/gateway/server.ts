@@ -7,148 +7,136 @@ import type { Observer } from '../base/observer.js';
 import { FairQueue } from '../base/scheduler.js';
 import type { UnderWay } from '../base/under-way.js';
 import { cannotListen, isLoopback, isWildcard, splitAddress } from '../model/address.js';
-import { payerNamed } from '../rpc/auth/authenticator.js';
-import { certificateOf, TlsDoor } from '../rpc/auth/tls.js';
-import { ConnectionTerms } from '../rpc/server/connection-age.js';
+import { quotaKeyFor } from '../rpc/auth/authenticator.js';
+import { certificateOf, TlsAcceptor } from '../rpc/auth/tls.js';
+import { ConnectionAgeLimiter } from '../rpc/server/connection-age.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
-import { Connections, Exchange, type HttpFigures } from './connections.js';
-import type { Backend, Route } from './endpoints.js';
+import { Connections, HttpRequest, type ConnectionStats } from './connections.js';
+import type { Backend, Endpoint } from './endpoints.js';
 import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
-import { checkHead, parseBody, readBody, readHead, wantedBy } from './request.js';
-import { type Answer, answerToError, HttpRefusal, refusal } from './response.js';
+import { checkHead, parseBody, readBody, readHead, matchEndpoint } from './request.js';
+import { type HttpResponse, errorResponse, HttpError, httpError } from './response.js';
 
-/** What a caller is told to wait, in ms, when too many requests are in flight, and while the node starts. */
+/** The retry delays suggested to clients while the gateway is overloaded and while its node is starting. */
 const BUSY_RETRY_AFTER_MS = 100;
 const STARTING_RETRY_AFTER_MS = 1_000;
 
 export interface GatewayEvent {
   readonly type: 'requestAnswered';
   readonly status: number;
-  /** From its headers to its answer. */
+  /** The time from receiving the headers to sending the response. */
   readonly tookMs: number;
 }
 
 export interface GatewayOptions {
-  /** `host:port`; port 0 takes a free one. */
+  /** `host:port`; port 0 selects a free port. */
   readonly address: string;
   readonly clock: Clock;
   readonly observe: Observer<GatewayEvent>;
-  /** TLS, and who may ask for what, as on the gRPC ports. Undefined: plain, and everybody may ask for everything. */
+  /** TLS and access control, as on the gRPC ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
-  /** Hears what an answer failed with that is no SeqError: a bug. */
+  /** Called when a request fails with an unexpected error. */
   readonly onBug: (error: unknown) => void;
   /** For tests. Default: GATEWAY_LIMITS. */
   readonly limits?: Partial<GatewayLimits>;
 }
 
 /**
- * Numbers over HTTP/1.1 and JSON, for who has no client of ours: it is a client itself, so any gateway answers for every uid. 64-bit numbers are
- * text in both directions. Pages of browsers are not served; what is too much, too slow or malformed is refused or cut (limits.ts).
+ * Serves sequence numbers over HTTP/1.1 and JSON to applications without a gRPC client. The gateway is itself a client,
+ * so any gateway can serve any uid. 64-bit numbers are strings in both directions. Requests from web pages are
+ * rejected, as are malformed requests and those that exceed GatewayLimits.
  */
 export class HttpGateway {
-  /** `host:port` as bound: the port is the real one also when 0 was asked for. */
+  /** The bound `host:port`, with the actual port if 0 was requested. */
   readonly address: string;
   readonly #server: Server;
-  readonly #desk: Desk;
+  readonly #handler: RequestHandler;
 
-  private constructor(server: Server, desk: Desk, address: string) {
+  private constructor(server: Server, handler: RequestHandler, address: string) {
     this.#server = server;
-    this.#desk = desk;
+    this.#handler = handler;
     this.address = address;
   }
 
-  /** Binds, and answers UNAVAILABLE until it can serve. Throws INVALID_ARGUMENT when the address cannot be had: in use, or not of this machine. */
+  /**
+   * Starts listening, and responds with UNAVAILABLE until serve() is called. Throws INVALID_ARGUMENT if the address is
+   * in use or not local.
+   */
   static async start(options: GatewayOptions): Promise<HttpGateway> {
     const limits = { ...GATEWAY_LIMITS, ...options.limits };
-    const desk = new Desk(options, limits);
-    const server = createServer(
-      {
-        maxHeaderSize: limits.headerBytesMax,
-        headersTimeout: limits.headersMaxMs,
-        requestTimeout: limits.requestMaxMs,
-        connectionsCheckingInterval: limits.lateCheckEveryMs,
-        keepAliveTimeout: limits.keepAliveMs,
-        noDelay: true,
-        // Node's own refusal says nothing.
-        requireHostHeader: false,
-      },
-      (request, response) => void desk.serve(request, response),
-    );
-    // Without a listener Node would ask for the body of whatever it is, or refuse without a word.
-    for (const event of ['checkContinue', 'checkExpectation'])
-      server.on(event, (request: IncomingMessage, response: ServerResponse) => void desk.serve(request, response));
-    // None: Node leaves out what is beyond, the length of the body, too. See checkHead().
-    server.maxHeadersCount = 0;
-    server.maxRequestsPerSocket = limits.requestsPerConnectionMax;
-    const forget = guardDoor(server, desk.connections, options);
-    server.on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => desk.refuseBroken(error, socket));
+    const handler = new RequestHandler(options, limits);
+    const server = createHttpServer(handler, limits);
+    const cleanUp = acceptConnections(server, handler.connections, options);
     const { host } = splitAddress(options.address);
     await new Promise<void>((resolve, reject) => {
       server.once('error', (error) => {
-        forget();
+        cleanUp();
         reject(cannotListen(options.address, error));
       });
-      server.listen(listenOptions(options.address), resolve);
+      server.listen({ ...listenOptions(options.address), backlog: limits.backlog }, resolve);
     });
-    // Too many open files: the connection is lost, and the server is not.
-    server.on('error', () => (desk.connections.figures.refusedCount += 1));
-    const stopChecks = every(options.clock, limits.lateCheckEveryMs, () => desk.connections.cutLate());
-    server.once('close', stopChecks).once('close', forget);
-    return new HttpGateway(server, desk, `${host}:${(server.address() as AddressInfo).port}`);
+    // An accept error, such as too many open files, must not crash the server.
+    server.on('error', () => (handler.connections.stats.refusedCount += 1));
+    const stopChecks = every(options.clock, limits.lateCheckEveryMs, () => handler.connections.closeUnread());
+    server.once('close', stopChecks).once('close', cleanUp);
+    return new HttpGateway(server, handler, `${host}:${(server.address() as AddressInfo).port}`);
   }
 
-  /** What it answers with from now on. */
+  /** Starts serving requests from `backend`. */
   serve(backend: Backend): void {
-    this.#desk.backend = backend;
+    this.#handler.backend = backend;
   }
 
-  /** Live. */
-  get figures(): Readonly<HttpFigures> {
-    return this.#desk.connections.figures;
+  /** A live view of the connection counters. */
+  get stats(): Readonly<ConnectionStats> {
+    return this.#handler.connections.stats;
   }
 
   get underWay(): UnderWay {
-    return this.#desk.underWay;
+    return this.#handler.underWay;
   }
 
-  /** Says that it is not ready, and serves on; each answer is the last of its connection, so that who comes again may find another gateway. */
-  leave(): void {
-    this.#desk.leave();
+  /**
+   * Starts draining. The gateway reports that it is not ready but keeps serving. Each response closes its connection,
+   * so that the client can reconnect to another gateway.
+   */
+  drain(): void {
+    this.#handler.drain();
   }
 
-  /** Resolves once nobody comes for numbers any more, for a load balancer learns late that it is leaving, or `leaveMaxMs` after it began to. */
+  /** Waits for load balancers to notice the drain: until calls stop, or at most `quietWaitMaxMs` after drain(). */
   untilQuiet(): Promise<void> {
-    return this.#desk.untilQuiet();
+    return this.#handler.untilQuiet();
   }
 
-  /** Takes no more connections, lets requests under way end for a while, then cuts them. Resolves when the port is free. */
+  /** Stops accepting connections and gives requests in flight `drainMs` to finish. Resolves when the port is free. */
   async stop(): Promise<void> {
-    this.leave();
+    this.drain();
     const closed = new Promise<void>((resolve) => {
       this.#server.close(() => resolve());
     });
     this.#server.closeIdleConnections();
-    const { clock, limits } = this.#desk;
-    const cancel = clock.after(limits.drainMs, () => this.#desk.connections.cutAll());
+    const { clock, limits } = this.#handler;
+    const cancel = clock.after(limits.drainMs, () => this.#handler.connections.closeAll());
     await closed;
     cancel();
   }
 }
 
-/** Who answers. */
-class Desk {
+/** Admits, authenticates, parses and answers requests. */
+class RequestHandler {
   readonly connections: Connections;
   readonly clock: Clock;
   readonly limits: GatewayLimits;
-  /** Undefined: the node starts. */
+  /** `undefined` while the node is starting. */
   backend: Backend | undefined;
-  /** Undefined: it is not. */
-  #leavingSinceMs: number | undefined;
-  /** When somebody came last for a number; probes come for ever. */
-  #askedMs = Number.NEGATIVE_INFINITY;
+  /** `undefined` unless the gateway is draining. */
+  #drainingSinceMs: number | undefined;
+  /** When the last call arrived. Health checks do not count because they never stop. */
+  #lastCallAtMs = Number.NEGATIVE_INFINITY;
   readonly #options: GatewayOptions;
   readonly #isLocal: boolean;
-  readonly #turns: FairQueue;
+  readonly #queue: FairQueue;
 
   constructor(options: GatewayOptions, limits: GatewayLimits) {
     this.#options = options;
@@ -156,85 +144,86 @@ class Desk {
     this.clock = options.clock;
     this.limits = limits;
     this.connections = new Connections(limits, options.clock);
-    this.#turns = new FairQueue(options.clock, { tasksPerTurn: limits.beginsPerTurnMax });
+    this.#queue = new FairQueue(options.clock, { tasksPerTurn: limits.startsPerTurnMax });
   }
 
   get underWay(): UnderWay {
-    return { ...this.connections.underWay, turns: this.#turns.waitingCount };
+    return { ...this.connections.underWay, queuedRequests: this.#queue.waitingCount };
   }
 
   /** Never rejects. */
   async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    // What came in one packet with the request that it was cut for.
-    if (request.socket.destroyed) return;
-    const exchange = new Exchange(request, response, this.clock.nowMs());
-    const isAdmitted = this.connections.begin(exchange);
-    if (isAdmitted === undefined) return;
-    const turn = isAdmitted ? this.#turns.admit() : undefined;
-    if (turn !== undefined) await turn;
-    const answer = isAdmitted ? await this.#answerTo(exchange) : answerToError(tooMany());
-    exchange.answer(answer, this.#leavingSinceMs !== undefined || !isAdmitted);
-    this.#options.observe({ type: 'requestAnswered', status: answer.status, tookMs: this.clock.nowMs() - exchange.startedMs });
+    if (request.socket.destroyed) return this.connections.discard(request.socket);
+    const httpRequest = new HttpRequest(request, response, this.clock.nowMs());
+    const isQueued = this.connections.begin(httpRequest);
+    if (isQueued === undefined) return;
+    // Addresses are served round-robin, so that a burst from one does not starve the others.
+    if (isQueued && !this.#queue.tryStart()) await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
+    const isAdmitted = isQueued && this.connections.start(httpRequest);
+    const answer = isAdmitted ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
+    httpRequest.answer(answer, this.#drainingSinceMs !== undefined || !isAdmitted);
+    this.#options.observe({ type: 'requestAnswered', status: answer.status, tookMs: this.clock.nowMs() - httpRequest.startedMs });
   }
 
-  leave(): void {
-    this.#leavingSinceMs ??= this.clock.nowMs();
+  drain(): void {
+    this.#drainingSinceMs ??= this.clock.nowMs();
   }
 
   async untilQuiet(): Promise<void> {
-    const { quietMs, leaveMaxMs } = this.limits;
-    const latestMs = (this.#leavingSinceMs ?? this.clock.nowMs()) + leaveMaxMs;
+    const { quietMs, quietWaitMaxMs } = this.limits;
+    const latestMs = (this.#drainingSinceMs ?? this.clock.nowMs()) + quietWaitMaxMs;
     for (;;) {
-      const leftMs = Math.min(this.#askedMs + quietMs, latestMs) - this.clock.nowMs();
+      const leftMs = Math.min(this.#lastCallAtMs + quietMs, latestMs) - this.clock.nowMs();
       if (leftMs <= 0) return;
       await sleep(this.clock, leftMs);
     }
   }
 
-  async #answerTo(exchange: Exchange): Promise<Answer> {
+  async #responseFor(httpRequest: HttpRequest): Promise<HttpResponse> {
     try {
-      return { status: 200, body: await this.#bodyFor(exchange) };
+      return { status: 200, body: await this.#bodyFor(httpRequest) };
     } catch (error) {
-      if (!(error instanceof SeqError) && !(error instanceof HttpRefusal)) this.#options.onBug(error);
-      return answerToError(error);
+      if (!(error instanceof SeqError) && !(error instanceof HttpError)) this.#options.onBug(error);
+      return errorResponse(error);
     }
   }
 
-  async #bodyFor(exchange: Exchange): Promise<object> {
-    const { request } = exchange;
+  async #bodyFor(httpRequest: HttpRequest): Promise<object> {
+    const { request } = httpRequest;
     checkHead(request, this.limits);
-    const { route, path } = wantedBy(request, this.#isLocal);
-    if (route.isCall) this.#askedMs = exchange.startedMs;
-    const payer = this.#admit(route, request);
-    const { query, timeoutMs } = readHead(request, route, this.limits);
-    const body = parseBody(await readBody(request, this.limits.bodyBytesMax, () => exchange.invite()), request.headers);
-    return route.answer(
+    const { endpoint, path } = matchEndpoint(request, this.#isLocal);
+    if (endpoint.isCall) this.#lastCallAtMs = httpRequest.startedMs;
+    const quotaKey = this.#authorize(endpoint, request);
+    const { query, timeoutMs } = readHead(request, endpoint, this.limits);
+    const body = parseBody(await readBody(request, this.limits.bodyBytesMax, () => httpRequest.sendContinue()), request.headers);
+    return endpoint.answer(
       { path, query, body },
       {
         backend: () => this.#requireBackend(),
         requireReady: () => this.#requireReady(),
-        charge: (cost) => this.#requireBackend().charge(payer, cost),
-        limits: () => this.#limitsOf(exchange, timeoutMs),
+        charge: (cost) => this.#requireBackend().charge(quotaKey, cost),
+        limits: () => this.#limitsOf(httpRequest, timeoutMs),
       },
     );
   }
 
-  /** Whose share it uses up, once its caller may ask for it. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
-  #admit({ rpc }: Route, { socket, headers: { authorization } }: IncomingMessage): string {
+  /** Authorizes the caller and returns its quota key. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
+  #authorize({ rpc }: Endpoint, { socket, headers: { authorization } }: IncomingMessage): string {
     const { security } = this.#options;
     const principal = security?.authenticator.admit(rpc, { certificate: certificateOf(socket), authorization });
-    return payerNamed(principal, socket.remoteAddress ?? '');
+    return quotaKeyFor(principal, socket.remoteAddress ?? '');
   }
 
-  #limitsOf({ signal, startedMs }: Exchange, waitsMs: number): { readonly timeoutMs: number; readonly signal: AbortSignal } {
-    const timeoutMs = Math.ceil(waitsMs - (this.clock.nowMs() - startedMs));
+  #limitsOf({ signal, startedMs }: HttpRequest, totalMs: number): { readonly timeoutMs: number; readonly signal: AbortSignal } {
+    const timeoutMs = Math.ceil(totalMs - (this.clock.nowMs() - startedMs));
     if (timeoutMs >= 1) return { timeoutMs, signal };
-    throw new SeqError('TIMEOUT', `the request took longer to arrive than the ${waitsMs}ms that its caller waits`, { definite: true });
+    throw new SeqError('TIMEOUT', `the request took longer to arrive than the ${totalMs}ms timeout`, { definite: true });
   }
 
   #requireReady(): void {
     this.#requireBackend();
-    if (this.#leavingSinceMs !== undefined) throw new SeqError('UNAVAILABLE', 'this node is leaving, and serves until it has', { definite: true });
+    if (this.#drainingSinceMs !== undefined)
+      throw new SeqError('UNAVAILABLE', 'this node is draining; it serves requests until it stops', { definite: true });
   }
 
   #requireBackend(): Backend {
@@ -242,33 +231,99 @@ class Desk {
     throw new SeqError('UNAVAILABLE', 'this node is starting and has no lease yet', { definite: true, retryAfterMs: STARTING_RETRY_AFTER_MS });
   }
 
-  /** What Node could not read, or waited for in vain. */
-  refuseBroken(error: NodeJS.ErrnoException, socket: Socket): void {
-    if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT') this.connections.figures.lateCount += 1;
-    // A connection that was reset, or is gone, sent nothing wrong.
-    else if (error.code?.startsWith('HPE_') === true) this.connections.figures.brokenCount += 1;
+  /** Handles a request that Node could not parse or that did not arrive in time. */
+  onClientError(error: NodeJS.ErrnoException, socket: Socket): void {
+    if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT') this.connections.stats.lateCount += 1;
+    // Only parser errors count. A connection reset is not a protocol violation.
+    else if (error.code?.startsWith('HPE_') === true) this.connections.stats.brokenCount += 1;
     if (!socket.writable || this.connections.isAnswering(socket)) return void socket.destroy();
-    socket.end(rawAnswer(brokenAnswer(error, this.limits)), () => socket.destroy());
+    socket.end(serializeResponse(clientErrorResponse(error, this.limits)), () => socket.destroy());
   }
 }
 
-function tooMany(): SeqError {
+function createHttpServer(handler: RequestHandler, limits: GatewayLimits): Server {
+  const server = createServer(
+    {
+      maxHeaderSize: limits.headerBytesMax,
+      headersTimeout: limits.headersMaxMs,
+      requestTimeout: limits.requestMaxMs,
+      connectionsCheckingInterval: limits.lateCheckEveryMs,
+      keepAliveTimeout: limits.keepAliveMs,
+      noDelay: true,
+      // checkHead() does this check, because Node's own rejection has no explanation.
+      requireHostHeader: false,
+    },
+    (request, response) => void handler.serve(request, response),
+  );
+  // Without these listeners, Node would accept any body or reject the request without an explanation.
+  for (const event of ['checkContinue', 'checkExpectation'])
+    server.on(event, (request: IncomingMessage, response: ServerResponse) => void handler.serve(request, response));
+  // Node silently drops headers above its limit, even content-length. checkHead() enforces the limit instead.
+  server.maxHeadersCount = 0;
+  server.maxRequestsPerSocket = limits.requestsPerConnectionMax;
+  server.on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => handler.onClientError(error, socket));
+  return server;
+}
+
+function listenOptions(address: string): { readonly host?: string; readonly port: number } {
+  const { host, port } = splitAddress(address);
+  // Node listens on all interfaces if the host is omitted, and expects IPv6 hosts without brackets.
+  return isWildcard(address) && host === '*' ? { port } : { host: host.replace(/^\[(.*)\]$/, '$1'), port };
+}
+
+/**
+ * Applies the connection limits and the TLS handshake before a socket reaches the HTTP server. An invalid client
+ * certificate is rejected. A client without one is accepted, so that it can present a token or receive a 401. A
+ * connection is closed when its certificates expire, or after a day. Returns a function that cleans up.
+ */
+function acceptConnections(server: Server, connections: Connections, { clock, security }: GatewayOptions): () => void {
+  // Node's own listeners attach the HTTP parser to a socket.
+  const listeners = server.listeners('connection');
+  server.removeAllListeners('connection');
+  const ageLimiter = new ConnectionAgeLimiter({ clock, identity: security?.identity, end: (socket: Socket) => connections.drain(socket) });
+  const admit = (socket: Socket): void => {
+    ageLimiter.watch(socket, socket);
+    connections.register(socket);
+    for (const listener of listeners) listener.call(server, socket);
+  };
+  const acceptor = security && createTlsAcceptor(security, admit);
+  server.on('connection', (socket: Socket) => {
+    if (!connections.admit(socket)) return;
+    if (acceptor === undefined) return admit(socket);
+    // Without a listener, a reset during the TLS handshake would crash the process.
+    socket.on('error', () => socket.destroy());
+    acceptor.accept(socket);
+  });
+  return () => {
+    acceptor?.close();
+    ageLimiter.close();
+  };
+}
+
+function createTlsAcceptor({ identity, onRefused = () => undefined }: ServerSecurity, admit: (socket: TLSSocket) => void): TlsAcceptor {
+  return new TlsAcceptor({ identity, onRefused, admit, isCertificateRequired: false, protocols: ['http/1.1'] });
+}
+
+function overloadedError(): SeqError {
   return new SeqError('RESOURCE_EXHAUSTED', 'too many requests are in flight', { retryAfterMs: BUSY_RETRY_AFTER_MS });
 }
 
-/** `reason`: of Node's parser. */
-function brokenAnswer({ code, reason }: { readonly code?: string | undefined; readonly reason?: string }, limits: GatewayLimits): Answer {
+/** `reason` comes from Node's HTTP parser. */
+function clientErrorResponse(
+  { code, reason }: { readonly code?: string | undefined; readonly reason?: string },
+  limits: GatewayLimits,
+): HttpResponse {
   if (code === 'ERR_HTTP_REQUEST_TIMEOUT') {
-    return answerToError(new HttpRefusal(408, new SeqError('TIMEOUT', 'the request did not arrive in time', { definite: true })));
+    return errorResponse(new HttpError(408, new SeqError('TIMEOUT', 'the request did not arrive in time', { definite: true })));
   }
   if (code === 'HPE_HEADER_OVERFLOW') {
-    return answerToError(refusal(431, `request line and headers must be at most ${limits.headerBytesMax} bytes together`));
+    return errorResponse(httpError(431, `request line and headers must be at most ${limits.headerBytesMax} bytes together`));
   }
-  return answerToError(new SeqError('INVALID_ARGUMENT', `this is not HTTP/1.1${reason === undefined ? '' : `: ${reason}`}`));
+  return errorResponse(new SeqError('INVALID_ARGUMENT', `this is not HTTP/1.1${reason === undefined ? '' : `: ${reason}`}`));
 }
 
-/** An answer without a response of Node's: the request was never one. */
-function rawAnswer({ status, body }: Answer): string {
+/** Serializes a response by hand, because Node creates no ServerResponse for a request that it could not parse. */
+function serializeResponse({ status, body }: HttpResponse): string {
   const text = `${JSON.stringify(body)}\n`;
   const reason = { 400: 'Bad Request', 408: 'Request Timeout', 431: 'Request Header Fields Too Large' }[status] ?? '';
   return [
@@ -279,48 +334,4 @@ function rawAnswer({ status, body }: Answer): string {
     '',
     text,
   ].join('\r\n');
-}
-
-function listenOptions(address: string): { readonly host?: string; readonly port: number } {
-  const { host, port } = splitAddress(address);
-  // '*' is every address of the machine, which Node says by naming none; an IPv6 host stands in brackets only in text.
-  return isWildcard(address) && host === '*' ? { port } : { host: host.replace(/^\[(.*)\]$/, '$1'), port };
-}
-
-interface DoorOptions {
-  readonly clock: Clock;
-  /** Undefined: plain. */
-  readonly security?: ServerSecurity | undefined;
-}
-
-/**
- * Puts a door in front of a server: it counts connections, and with TLS brings only those to HTTP that are secure and whose certificate is good. Who has
- * none comes in, to be known by a token or told what it takes. A connection ends with its certificates, or after a day. The returned function ends it.
- */
-export function guardDoor(server: Server, connections: Connections, { clock, security }: DoorOptions): () => void {
-  // How Node begins to read requests from a socket.
-  const listeners = server.listeners('connection');
-  server.removeAllListeners('connection');
-  const terms = new ConnectionTerms({ clock, identity: security?.identity, end: (socket: Socket) => connections.dismiss(socket) });
-  const admit = (socket: Socket): void => {
-    terms.watch(socket, socket);
-    connections.speaksBy(socket);
-    for (const listener of listeners) listener.call(server, socket);
-  };
-  const door = security && doorOf(security, admit);
-  server.on('connection', (socket: Socket) => {
-    if (!connections.admit(socket)) return;
-    if (door === undefined) return admit(socket);
-    // Without a listener a connection that is reset before it is secure would end the process.
-    socket.on('error', () => socket.destroy());
-    door.take(socket);
-  });
-  return () => {
-    door?.close();
-    terms.close();
-  };
-}
-
-function doorOf({ identity, onRefused = () => undefined }: ServerSecurity, admit: (socket: TLSSocket) => void): TlsDoor {
-  return new TlsDoor({ identity, onRefused, admit, isCertificateRequired: false, protocols: ['http/1.1'] });
 }

@@ -1,9 +1,9 @@
 import { messageOf, SeqError, show } from '../base/errors.js';
 
-/** Hosts that a server can listen on and nobody can dial. */
+/** Hosts that a server can listen on but a client cannot dial. */
 const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]', '*']);
 
-/** `host:port` in two. Throws INVALID_ARGUMENT unless it is one; IPv6 hosts stand in brackets. */
+/** Splits `host:port`. An IPv6 host must be in brackets. Throws INVALID_ARGUMENT for any other format. */
 export function splitAddress(address: string): { readonly host: string; readonly port: number } {
   const match = /^(\[[0-9A-Fa-f:.]{2,45}\]|[^:\s[\]]{1,253}):(\d{1,5})$/.exec(address);
   const port = Number(match?.[2]);
@@ -13,7 +13,7 @@ export function splitAddress(address: string): { readonly host: string; readonly
   return { host: match[1], port };
 }
 
-/** True for `host:port` with a port that is one: what came from the wire and is no address is not dialled. */
+/** True for `host:port` with a non-zero port. Addresses received from the wire are checked before dialling. */
 export function isDialable(text: string): boolean {
   try {
     return splitAddress(text).port > 0;
@@ -23,29 +23,29 @@ export function isDialable(text: string): boolean {
   }
 }
 
-/** `address` is `host:port`; throws INVALID_ARGUMENT unless it is. */
+/** True if the host is a wildcard. Throws INVALID_ARGUMENT unless `address` is `host:port`. */
 export function isWildcard(address: string): boolean {
   return WILDCARD_HOSTS.has(splitAddress(address).host);
 }
 
-/** True when only this machine can reach `address`, `host:port`: 127.0.0.0/8, ::1 or localhost. */
+/** True if the host of `host:port` is in 127.0.0.0/8, or is ::1 or localhost. */
 export function isLoopback(address: string): boolean {
   const { host } = splitAddress(address);
   return host === 'localhost' || host === '[::1]' || /^127(\.\d{1,3}){3}$/.test(host);
 }
 
-/** What the system says of a name that has no address, or of an address that this machine does not have: while it starts both may still come. */
-const NOT_YET = /ENOTFOUND|EAI_AGAIN|EAI_NODATA|EADDRNOTAVAIL|ENETDOWN/;
+/** System errors for an unresolved name or an unassigned address. Both may clear up while the machine boots. */
+const TRANSIENT_LISTEN_ERRORS = /ENOTFOUND|EAI_AGAIN|EAI_NODATA|EADDRNOTAVAIL|ENETDOWN/;
 
 /**
- * Why nobody can listen on `address`, with what to do about it: UNAVAILABLE when it may go well later without a change, else INVALID_ARGUMENT.
- * `cause` is what the system said.
+ * Converts the system error of a failed listen into an error with advice. The code is UNAVAILABLE if a later attempt
+ * may succeed without a config change, and INVALID_ARGUMENT otherwise.
  */
 export function cannotListen(address: string, cause: unknown): SeqError {
   const text = messageOf(cause);
-  if (NOT_YET.test(text)) {
+  if (TRANSIENT_LISTEN_ERRORS.test(text)) {
     const { host } = splitAddress(address);
-    const why = `${host} has no address of this machine, or not yet: start again when it has, or correct the file`;
+    const why = `${host} is not an address of this machine, or not yet: start again once it is, or correct the config file`;
     return new SeqError('UNAVAILABLE', `cannot listen on ${address}: ${why} (${text})`, { cause, definite: true });
   }
   return new SeqError('INVALID_ARGUMENT', `cannot listen on ${address}: ${portAdvice(text, splitAddress(address).port)}`, { cause });

@@ -2,12 +2,12 @@ import { SeqError } from '../base/errors.js';
 import type { SectionId, Slot, Uid } from './ids.js';
 import { UID_MAX } from './ids.js';
 
-/** How many sections one set may have: bounds the table, the state and the planner. */
+/** The maximum sections per set. It bounds the routing table, the replicated state and the planner's work. */
 export const SECTIONS_MAX = 1_000_000;
-/** How many uids one section may have: bounds a slot number and a page table. */
+/** The maximum uids per section. It bounds slot numbers and the page table. */
 export const UIDS_PER_SECTION_MAX = 10_000_000;
 
-/** The uid range of a set and how it is cut into sections. Fixed when the set is made. */
+/** The uid range of a set and its division into sections. It is fixed at bootstrap. */
 export interface Geometry {
   /** First uid of the set. */
   readonly firstUid: bigint;
@@ -17,10 +17,10 @@ export interface Geometry {
   readonly uidsPerSection: number;
 }
 
-/** The article's: 2^32 users in sections of 100,000. */
+/** The geometry from the article: 2^32 users in sections of 100,000. */
 export const DEFAULT_GEOMETRY: Geometry = { firstUid: 0n, lastUid: 2n ** 32n - 1n, uidsPerSection: 100_000 };
 
-/** Throws INVALID_ARGUMENT, with the value and the rule, unless every number of it makes sense. */
+/** Throws INVALID_ARGUMENT if a field or the resulting section count is out of range. */
 export function checkGeometry({ firstUid, lastUid, uidsPerSection }: Geometry): void {
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid) {
     throw new SeqError('INVALID_ARGUMENT', `a set needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
@@ -41,7 +41,7 @@ export function sectionCountOf({ firstUid, lastUid, uidsPerSection }: Geometry):
   return Number((lastUid - firstUid) / BigInt(uidsPerSection)) + 1;
 }
 
-/** How many uids the section has: uidsPerSection, but for the last one. */
+/** Returns the number of uids in a section. Only the last section can have fewer than uidsPerSection. */
 export function uidCountOf(geometry: Geometry, section: SectionId): number {
   const first = geometry.firstUid + BigInt(section) * BigInt(geometry.uidsPerSection);
   const left = geometry.lastUid - first + 1n;
@@ -52,7 +52,7 @@ export function contains({ firstUid, lastUid }: Geometry, uid: Uid): boolean {
   return uid >= firstUid && uid <= lastUid;
 }
 
-/** Splits a uid, once, at the gateway. Throws INVALID_ARGUMENT when it lies outside the set. */
+/** Splits a uid into section and slot, once per request. Throws INVALID_ARGUMENT if the uid is outside the set. */
 export function locate(geometry: Geometry, uid: Uid): { readonly section: SectionId; readonly slot: Slot } {
   if (!contains(geometry, uid)) {
     throw new SeqError('INVALID_ARGUMENT', `uid must be in this cluster's range [${geometry.firstUid}, ${geometry.lastUid}], got ${uid}`);
@@ -60,23 +60,23 @@ export function locate(geometry: Geometry, uid: Uid): { readonly section: Sectio
   const offset = uid - geometry.firstUid;
   // An offset below 2^53 divides exactly as a number, and much faster than as a bigint.
   if (offset <= 9_007_199_254_740_991n) {
-    const place = Number(offset);
-    return { section: Math.floor(place / geometry.uidsPerSection) as SectionId, slot: (place % geometry.uidsPerSection) as Slot };
+    const index = Number(offset);
+    return { section: Math.floor(index / geometry.uidsPerSection) as SectionId, slot: (index % geometry.uidsPerSection) as Slot };
   }
   const size = BigInt(geometry.uidsPerSection);
   return { section: Number(offset / size) as SectionId, slot: Number(offset % size) as Slot };
 }
 
-/** A geometry as numbers, for paths where a bigint for each uid would cost most of the time. */
-export interface Grid {
+/** A Geometry in plain numbers, for hot paths where a bigint per uid would dominate the cost. */
+export interface NumericGeometry {
   readonly firstLow: number;
   readonly firstHigh: number;
   readonly uidsPerSection: number;
-  /** The last uid that this arithmetic is exact for, as a distance from the first: below 2^53 no bit is lost, nor when it is divided. */
+  /** The largest supported offset from the first uid. It is below 2^53, so offsets and their division are exact. */
   readonly offsetMax: number;
 }
 
-export function gridOf({ firstUid, lastUid, uidsPerSection }: Geometry): Grid {
+export function toNumericGeometry({ firstUid, lastUid, uidsPerSection }: Geometry): NumericGeometry {
   const offsetMax = lastUid - firstUid;
   return {
     firstLow: Number(firstUid & 0xffff_ffffn),
@@ -86,8 +86,11 @@ export function gridOf({ firstUid, lastUid, uidsPerSection }: Geometry): Grid {
   };
 }
 
-/** How far a uid, in halves of 32 bits, is above the first one of its set; -1: outside of it, or too far for numbers, so that locate() must say. */
-export function offsetIn({ firstLow, firstHigh, offsetMax }: Grid, low: number, high: number): number {
+/**
+ * Returns the offset of a uid, given as 32-bit parts, from the first uid of the set. Returns -1 if the uid is outside
+ * the set or the offset is too large for a number; the caller then falls back to locate().
+ */
+export function offsetIn({ firstLow, firstHigh, offsetMax }: NumericGeometry, low: number, high: number): number {
   const offset = (high - firstHigh) * 2 ** 32 + (low - firstLow);
   return offset >= 0 && offset <= offsetMax ? offset : -1;
 }

@@ -6,27 +6,27 @@ type Brand<Base, Name extends string> = Base & { readonly [brand]: Name };
 
 /** A user key, in [0, 2^64). */
 export type Uid = Brand<bigint, 'Uid'>;
-/** A run of neighbouring uids that share one maxSeq; counted from 0 within its set. */
+/** Identifies a section, a range of uids that share one maxSeq. Sections are numbered from 0 within their set. */
 export type SectionId = Brand<number, 'SectionId'>;
-/** The place of a uid within its section, in [0, uidsPerSection). */
+/** The index of a uid within its section, in [0, uidsPerSection). */
 export type Slot = Brand<number, 'Slot'>;
-/** A sequence number. Handed out: [1, 2^63-1]. 0 is never handed out: it means "none yet". */
+/** A sequence number. Allocated numbers are in [1, 2^63-1], and 0 means "none yet". */
 export type Seq = Brand<bigint, 'Seq'>;
-/** One AllocSvr, for as long as its deployment keeps the name. */
+/** The name of an AllocSvr, which is stable across restarts. */
 export type AllocId = Brand<string, 'AllocId'>;
-/** One run of an AllocSvr process: 128 random bits as 32 hex digits. */
+/** Identifies one life of an AllocSvr process: 128 random bits as 32 hex digits. */
 export type Incarnation = Brand<string, 'Incarnation'>;
-/** Counts the owners of a section within a generation. 0: it never had one. */
+/** Counts the owners of a section within a generation. It is 0 if the section has never had an owner. */
 export type Epoch = Brand<number, 'Epoch'>;
 
 export const UID_MAX = 2n ** 64n - 1n;
-/** The last number ever handed out: it fits a signed 64-bit column everywhere. */
+/** The largest sequence number, chosen to fit a signed 64-bit database column. */
 export const SEQ_MAX = (2n ** 63n - 1n) as Seq;
 export const NO_SEQ = 0n as Seq;
 
 /**
- * The only way to a Uid. Takes a bigint, a safe integer or a decimal string.
- * Throws INVALID_ARGUMENT when it is anything else, negative, or above 2^64-1.
+ * Parses a uid from a bigint, a safe integer or a decimal string. All external input must pass through here. Throws
+ * INVALID_ARGUMENT for any other type, or for a value outside [0, 2^64).
  */
 export function parseUid(value: unknown): Uid {
   const uid = toBigint(value);
@@ -35,7 +35,7 @@ export function parseUid(value: unknown): Uid {
   return uid as Uid;
 }
 
-/** How many numbers one call asks for. Throws INVALID_ARGUMENT unless it is a whole number in [1, limit]. */
+/** Parses how many numbers a call requests. Throws INVALID_ARGUMENT unless it is an integer in [1, limit]. */
 export function parseCount(value: unknown, limit: number): number {
   if (typeof value !== 'number' || !Number.isInteger(value) || value < 1 || value > limit) {
     throw new SeqError('INVALID_ARGUMENT', `count must be a whole number in [1, ${limit}], got ${show(value)}`);
@@ -43,7 +43,7 @@ export function parseCount(value: unknown, limit: number): number {
   return value;
 }
 
-/** A number that a counter may be lifted to. Throws INVALID_ARGUMENT unless it is a bigint in [1, 2^63-1]. */
+/** Parses the target of an advance. Throws INVALID_ARGUMENT unless it is a bigint in [1, 2^63-1]. */
 export function parseSeq(value: unknown): Seq {
   if (typeof value !== 'bigint' || value < 1n || value > SEQ_MAX) {
     throw new SeqError('INVALID_ARGUMENT', `a number must be a bigint in [1, ${SEQ_MAX}], got ${show(value)}`);
@@ -51,13 +51,16 @@ export function parseSeq(value: unknown): Seq {
   return value as Seq;
 }
 
-/** No counter stands higher, so a higher floor says nothing of a second owner: it is a mistake of the caller. Throws INVALID_ARGUMENT. */
+/**
+ * Throws INVALID_ARGUMENT for a floor above SEQ_MAX. No counter can exceed SEQ_MAX, so such a floor is a caller's
+ * mistake and not evidence of a second owner.
+ */
 export function parseFloor(floor: bigint): bigint {
   if (floor > SEQ_MAX) throw new SeqError('INVALID_ARGUMENT', `a floor is a number that was handed out, at most ${SEQ_MAX} (2^63-1), got ${floor}`);
   return floor;
 }
 
-/** A name for a node: what a file, a metric label and a terminal can carry. */
+/** Parses a node name, which must be safe in file names, metric labels and terminals. Throws INVALID_ARGUMENT. */
 export function parseName(value: string, what: string): string {
   if (!isName(value)) {
     throw new SeqError('INVALID_ARGUMENT', `${what} must be 1 to 63 of [A-Za-z0-9._-], starting with a letter or digit, got ${show(value)}`);
@@ -65,7 +68,7 @@ export function parseName(value: string, what: string): string {
   return value;
 }
 
-/** For who must not show the value. */
+/** Validates a name without throwing, for callers that must not reveal the value in an error. */
 export function isName(value: string): boolean {
   return /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(value);
 }
@@ -81,7 +84,7 @@ export function parseIncarnation(value: string): Incarnation {
   return value as Incarnation;
 }
 
-/** For values that this program made itself; anything else is a bug. */
+/** The to...() functions brand values that this program computed, so an invalid value is a bug. */
 export function toSeq(value: bigint): Seq {
   assert(value >= 0n && value <= SEQ_MAX, 'seq outside [0, 2^63-1]');
   return value as Seq;

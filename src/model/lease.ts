@@ -1,51 +1,63 @@
 import type { Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 
-/** Lease arithmetic that everybody must agree on; committed in the Raft log. */
+/** The lease parameters. All nodes must agree on them, so they are committed in the Raft log. */
 export interface LeaseTerms {
   /** How long one confirmed renewal lets an AllocSvr serve, in ms. */
   readonly leaseMs: number;
-  /** How far the rate of a clock may be off, in parts per million. */
+  /** The maximum error of a clock's rate, in parts per million. */
   readonly driftPpm: number;
-  /** Added to the arbiter's wait for what the drift bound leaves out, in ms. */
+  /** Added to the arbiter's wait to cover errors that the drift bound does not. */
   readonly marginMs: number;
 }
 
 export const DEFAULT_RENEW_EVERY_MS = 300;
-/** What a default lease has beside two election rounds, in ms: the renewal that the dead leader answered last, and an attempt that fails in between. */
-const BESIDE_ELECTIONS_MS = 600;
 /**
- * An election (two rounds of at most 1 s) never costs a lease, and sections of a dead AllocSvr move within 3.5 s: 2600 x 1.085 / 0.915 + 100 = 3184 ms.
- * The drift is above what chrony does by default when it corrects a clock: it slews by up to 8.33 %.
+ * The slack of a default lease beyond two election rounds. It covers the time since the failed leader last confirmed a
+ * renewal, and one failed attempt.
+ */
+const ELECTION_SLACK_MS = 600;
+/**
+ * With these terms a lease survives an election (two rounds of at most 1 s), and the sections of a dead AllocSvr move
+ * within 3.5 s: 2600 x 1.085 / 0.915 + 100 = 3184 ms. The drift exceeds chrony's default maximum slew rate of 8.33 %.
  */
 export const DEFAULT_LEASE_TERMS: LeaseTerms = { leaseMs: 2600, driftPpm: 85_000, marginMs: 100 };
-/** The default lease of 0.1.0, in ms, which files say nothing of that were made for it. */
+/** The default lease of release 0.1.0. Config files written for that release rely on it implicitly. */
 export const FORMER_DEFAULT_LEASE_MS = 3000;
 export const LEASE_MIN_MS = 50;
 export const LEASE_MAX_MS = 600_000;
 export const DRIFT_MAX_PPM = 200_000;
 export const MARGIN_MAX_MS = 60_000;
 
-/** The lease of a new cluster whose file says nothing of it, in ms: one that outlasts the elections that the file asks for. */
+/** The timeout of a renewal attempt, after which another StoreSvr is tried. Short leases use a shorter timeout. */
+const ATTEMPT_MS = 200;
+/** The delay before a failed renewal is retried. Short leases use a shorter delay. */
+const RETRY_AFTER_MS = 50;
+
+/** Returns the lease for a new cluster whose config sets none. It outlasts two of the configured election rounds. */
 export function defaultLeaseMsOf({ electionMaxMs }: { readonly electionMaxMs: number }): number {
-  return Math.min(LEASE_MAX_MS, Math.max(DEFAULT_LEASE_TERMS.leaseMs, electionMaxMs * 2 + BESIDE_ELECTIONS_MS));
+  return Math.min(LEASE_MAX_MS, Math.max(DEFAULT_LEASE_TERMS.leaseMs, electionMaxMs * 2 + ELECTION_SLACK_MS));
 }
 
 /**
- * What a committed lease counts as, in ms, when the `election` or `renewEvery` of a file is held against it. What fitted the default lease of 0.1.0
- * fits that of today: such files found and start as they did. An election may then cost a lease now and then, and renewals go out sooner than the file says.
+ * Returns the lease length against which a config's `election` and `renewEvery` are validated. A config that was valid
+ * with the default lease of 0.1.0 must still bootstrap and start with the current, shorter default. With such a config
+ * a lease may occasionally expire during an election, and renewals are sent more often than configured.
  */
-export function leaseMsForFiles(leaseMs: number): number {
+export function leaseMsForValidation(leaseMs: number): number {
   return leaseMs < DEFAULT_LEASE_TERMS.leaseMs ? leaseMs : Math.max(leaseMs, FORMER_DEFAULT_LEASE_MS);
 }
 
-/** How long the arbiter waits after the last renewal it could have answered: lease x (1 + drift) / (1 - drift) + margin. */
+/**
+ * Returns how long the arbiter waits after the last renewal that it could have confirmed (allocation rule 21):
+ * lease x (1 + drift) / (1 - drift) + margin.
+ */
 export function waitMsOf({ leaseMs, driftPpm, marginMs }: LeaseTerms): number {
   const drift = driftPpm / 1e6;
   return Math.ceil((leaseMs * (1 + drift)) / (1 - drift) + marginMs);
 }
 
-/** Throws INVALID_ARGUMENT with the arithmetic when these terms could not be kept. */
+/** Throws INVALID_ARGUMENT if a term is out of range. */
 export function checkLeaseTerms({ leaseMs, driftPpm, marginMs }: LeaseTerms): void {
   if (!Number.isInteger(leaseMs) || leaseMs < LEASE_MIN_MS || leaseMs > LEASE_MAX_MS) {
     throw new SeqError('INVALID_ARGUMENT', `lease must be 50ms to 10m, got ${leaseMs}ms`);
@@ -58,7 +70,7 @@ export function checkLeaseTerms({ leaseMs, driftPpm, marginMs }: LeaseTerms): vo
   }
 }
 
-/** Throws INVALID_ARGUMENT, with the arithmetic, when renewals at this pace could not keep a lease of `leaseMs` alive. */
+/** Throws INVALID_ARGUMENT if renewals are too infrequent to keep the lease alive (allocation rule 32). */
 export function checkRenewal({ leaseMs, renewEveryMs }: { leaseMs: number; renewEveryMs: number }): void {
   if (renewEveryMs * 4 > leaseMs) {
     throw new SeqError(
@@ -68,23 +80,19 @@ export function checkRenewal({ leaseMs, renewEveryMs }: { leaseMs: number; renew
   }
 }
 
-/** DESIGN 3.3: what one renewal may take, in ms, before the next one is sent, to another StoreSvr; less when leases are short. */
-const ATTEMPT_MS = 200;
-/** How soon a failed renewal is repeated, in ms; sooner when leases are short. */
-const RETRY_AFTER_MS = 50;
-
-export interface RenewalPace {
-  /** From one renewal that was answered to the next one. */
+export interface RenewalTiming {
+  /** The interval between a successful renewal and the next renewal. */
   readonly everyMs: number;
   readonly attemptMs: number;
   readonly retryAfterMs: number;
 }
 
 /**
- * How a lease is kept: one renewal in a quarter of it at least, and when they are lost the rest of it has room for four more.
- * With the defaults a lease outlasts two election rounds after the last renewal that a leader answered, and one more attempt.
+ * Returns the timing of renewals. A lease is renewed after at most a quarter of its length, which leaves time for four
+ * more attempts. With the defaults, a lease outlasts two election rounds plus one attempt after the last confirmed
+ * renewal.
  */
-export function renewalPaceOf({ leaseMs, renewEveryMs }: { leaseMs: number; renewEveryMs: number }): RenewalPace {
+export function renewalTimingOf({ leaseMs, renewEveryMs }: { leaseMs: number; renewEveryMs: number }): RenewalTiming {
   return {
     everyMs: Math.min(renewEveryMs, leaseMs / 4),
     attemptMs: Math.min(ATTEMPT_MS, leaseMs / 8),
@@ -92,7 +100,7 @@ export function renewalPaceOf({ leaseMs, renewEveryMs }: { leaseMs: number; rene
   };
 }
 
-/** Throws INVALID_ARGUMENT, with the arithmetic, when two rounds of a Raft election could outlast a lease. */
+/** Throws INVALID_ARGUMENT if two rounds of a Raft election could outlast a lease (allocation rule 32). */
 export function checkElection({ leaseMs, electionMaxMs }: { leaseMs: number; electionMaxMs: number }): void {
   if (electionMaxMs * 2 >= leaseMs) {
     throw new SeqError(
@@ -102,21 +110,23 @@ export function checkElection({ leaseMs, electionMaxMs }: { leaseMs: number; ele
   }
 }
 
-/** Time passed from `from` to `to`, by the clock that says the most: for one who must stop in time. */
+/** Returns the elapsed time on the clock that advanced most. An owner uses it to stop serving in time. */
 export function longestMs(from: Instant, to: Instant): number {
   return Math.max(to.monoMs - from.monoMs, to.wallMs - from.wallMs, to.uptimeMs - from.uptimeMs);
 }
 
-/** Time passed from `from` to `to`, by the clock that says the least: for one who must wait long enough. */
+/** Returns the elapsed time on the clock that advanced least. The arbiter uses it to wait long enough. */
 export function shortestMs(from: Instant, to: Instant): number {
   return Math.min(to.monoMs - from.monoMs, to.wallMs - from.wallMs, to.uptimeMs - from.uptimeMs);
 }
 
 /**
- * One incarnation's right to serve, until a moment on its own clocks. A value: no timer, no flag; asked each time.
+ * An incarnation's right to serve until a deadline on its own clocks. A lease is an immutable value that is checked on
+ * every request; no timer expires it (allocation rule 19).
  *
- * Counted from when the renewal was SENT. The leader confirmed the routing after that moment, so this count ends
- * before the arbiter's wait does. It is over as soon as ANY clock says so, for suspend stops the monotonic one.
+ * The lease counts from when the renewal was SENT. The leader confirmed the routing table after that moment, so the
+ * lease ends before the arbiter's wait does (allocation rule 18). It expires as soon as ANY clock reaches the deadline,
+ * because a suspend stops the monotonic clock (allocation rule 20).
  */
 export class Lease {
   static readonly none = new Lease(undefined, 0);
@@ -132,21 +142,21 @@ export class Lease {
     return new Lease(renewal.sentAt, renewal.leaseMs);
   }
 
-  /** Ask again after each receipt of a request; an answer does not keep. */
+  /** Must be called AFTER each request is received. Never cache the result. */
   isValidAt(now: Instant): boolean {
     return this.leftMsAt(now) > 0;
   }
 
-  /** Milliseconds left, by the clock that leaves the least; 0 when over or never granted. */
+  /** Returns the remaining time on the clock that advanced most, or 0 if the lease has expired or was never granted. */
   leftMsAt(now: Instant): number {
     return this.#sentAt === undefined ? 0 : Math.max(0, this.#leaseMs - longestMs(this.#sentAt, now));
   }
 }
 
 /**
- * The arbiter's wait for one incarnation: since the last renewal that it could have answered. Over only when ALL
- * clocks say so. A clock that stepped back starts the wait again, once; after that only the monotonic clock counts,
- * so that no clock can block it for longer.
+ * The arbiter's wait for an incarnation's lease to expire, counted from the last renewal that it could have confirmed.
+ * The wait ends only when it has elapsed on ALL clocks. A backward clock step restarts it once. After that only the
+ * monotonic clock counts, so that a faulty clock cannot extend it further (allocation rule 24).
  */
 export class LeaseWait {
   #since: Instant;
@@ -156,18 +166,18 @@ export class LeaseWait {
     this.#since = since;
   }
 
-  heard(now: Instant): void {
+  recordRenewal(now: Instant): void {
     this.#since = now;
     this.#restarted = false;
   }
 
-  /** Milliseconds still to wait at `now`; 0 when it is over. */
+  /** Returns the remaining wait at `now`, or 0 if it has ended. */
   leftMsAt(now: Instant, waitMs: number): number {
     if (!this.#restarted && shortestMs(this.#since, now) < 0) {
       this.#since = now;
       this.#restarted = true;
     }
-    const passedMs = this.#restarted ? now.monoMs - this.#since.monoMs : shortestMs(this.#since, now);
-    return Math.max(0, waitMs - passedMs);
+    const elapsedMs = this.#restarted ? now.monoMs - this.#since.monoMs : shortestMs(this.#since, now);
+    return Math.max(0, waitMs - elapsedMs);
   }
 }

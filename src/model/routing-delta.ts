@@ -1,27 +1,27 @@
 import type { AllocId, Epoch, SectionId } from './ids.js';
-import type { AllocEndpoint, RoutingTable, SectionRun, StoreEndpoint } from './routing.js';
+import type { AllocEndpoint, RoutingTable, SectionRange, StoreEndpoint } from './routing.js';
 import { isNewer, isSame, type Version } from './version.js';
 
-/** Neighbouring sections that changed. */
-export interface ChangedRun extends SectionRun {
+/** A range of sections whose owner or epoch changed. */
+export interface ChangedRange extends SectionRange {
   readonly firstSection: SectionId;
 }
 
-/** What changed from one table to a newer one of the same set. */
+/** The changes from one routing table to a newer table of the same set. */
 export interface RoutingDelta {
-  /** The table that it changes: exactly this one. */
+  /** The delta applies only to the table with exactly this version. */
   readonly basedOn: Version;
   readonly version: Version;
   /** AllocSvrs that are new or have changed, in id order. */
   readonly allocs: readonly AllocEndpoint[];
   readonly goneAllocs: readonly AllocId[];
-  /** In section order; `alloc` is an index into the AllocSvrs of the NEW table, which lie in id order. */
-  readonly runs: readonly ChangedRun[];
-  /** Absent: those of the table stay. */
+  /** The changed ranges, in section order. `alloc` indexes the AllocSvrs of the NEW table, sorted by id. */
+  readonly runs: readonly ChangedRange[];
+  /** `undefined` if the stores are unchanged. */
   readonly stores: readonly StoreEndpoint[] | undefined;
 }
 
-/** Undefined when a delta would say nothing right: the newer table is not newer, or of another generation. */
+/** Computes a delta. Returns `undefined` unless `newer` is a later version of the same generation. */
 export function diffTables(older: RoutingTable, newer: RoutingTable): RoutingDelta | undefined {
   if (!isNewer(newer.version, older.version) || newer.version.generation !== older.version.generation) return undefined;
   const before = new Map(older.allocs.map((alloc) => [alloc.id, alloc]));
@@ -31,80 +31,115 @@ export function diffTables(older: RoutingTable, newer: RoutingTable): RoutingDel
     version: newer.version,
     allocs: newer.allocs.filter((alloc) => !isSameAlloc(before.get(alloc.id), alloc)),
     goneAllocs: older.allocs.map(({ id }) => id).filter((id) => !after.has(id)),
-    runs: changedRuns(older, newer),
+    runs: changedRanges(older, newer),
     stores: isSameStores(older.stores, newer.stores) ? undefined : newer.stores,
   };
 }
 
 /**
- * The newer table; undefined when the delta is based on another table, or does not fit it: then only the whole table helps.
+ * Applies a delta. Returns `undefined` if the delta is based on another version or is inconsistent with the table. The
+ * caller then needs the full table.
  */
 export function patchTable(table: RoutingTable, delta: RoutingDelta): RoutingTable | undefined {
   if (!isSame(table.version, delta.basedOn)) return undefined;
   const gone = new Set<AllocId>([...delta.goneAllocs, ...delta.allocs.map(({ id }) => id)]);
   const allocs = [...table.allocs.filter(({ id }) => !gone.has(id)), ...delta.allocs].sort((one, other) => (one.id < other.id ? -1 : 1));
   if (delta.runs.some(({ alloc }) => alloc !== undefined && alloc >= allocs.length)) return undefined;
-  const placeOf = new Map(allocs.map(({ id }, place) => [id, place]));
-  const moved = table.allocs.map(({ id }) => placeOf.get(id));
-  const runs = patchRuns(table.runs, delta.runs, (alloc) => (alloc === undefined ? undefined : moved[alloc]));
+  const indexOf = new Map(allocs.map(({ id }, index) => [id, index]));
+  const reindex = table.allocs.map(({ id }) => indexOf.get(id));
+  const runs = patchRanges(table.runs, delta.runs, (alloc) => (alloc === undefined ? undefined : reindex[alloc]));
   return runs === undefined ? undefined : { ...table, version: delta.version, allocs, stores: delta.stores ?? table.stores, runs };
 }
 
-/** Neighbours that changed alike are one run. */
-function changedRuns(older: RoutingTable, newer: RoutingTable): readonly ChangedRun[] {
-  const changed: ChangedRun[] = [];
-  eachChange(older, newer, (run, _, { alloc, epoch }) => push(changed, { ...run, alloc, epoch }));
-  return changed;
+/** How many recent tables a server keeps as bases for deltas. */
+const TABLES_KEPT_MAX = 32;
+
+/** A server's recent routing tables. The delta from each of them to the newest is computed once and cached. */
+export class TableHistory {
+  readonly #tables: RoutingTable[] = [];
+  readonly #deltas = new Map<RoutingTable, RoutingDelta | undefined>();
+
+  /** Adds the newest table. A table that is not newer than the current one is ignored. */
+  add(table: RoutingTable): void {
+    const newest = this.#tables.at(-1);
+    if (newest === table || (newest !== undefined && !isNewer(table.version, newest.version))) return;
+    this.#tables.push(table);
+    if (this.#tables.length > TABLES_KEPT_MAX) this.#tables.shift();
+    this.#deltas.clear();
+  }
+
+  /**
+   * Returns the delta from `version` to the newest table. Returns `undefined` if that version is unknown or already the
+   * newest, or if the delta would be no smaller than the full table.
+   */
+  deltaFrom(version: Version): RoutingDelta | undefined {
+    const newest = this.#tables.at(-1);
+    const known = this.#tables.find((table) => isSame(table.version, version));
+    if (newest === undefined || known === undefined || known === newest) return undefined;
+    if (!this.#deltas.has(known)) {
+      const delta = diffTables(known, newest);
+      // A range takes about as many bytes in a delta as in a full table.
+      this.#deltas.set(known, delta !== undefined && delta.runs.length < newest.runs.length ? delta : undefined);
+    }
+    return this.#deltas.get(known);
+  }
 }
 
-/** Neighbouring sections as one table has them. */
-interface Seen {
+/** The owner and epoch of a range in one table. */
+interface RangeOwner {
   readonly epoch: Epoch;
-  /** Undefined: nobody serves them. */
+  /** `undefined` if the range has no owner. */
   readonly alloc: number | undefined;
   readonly ownerId: AllocId | undefined;
 }
 
-/** Tells each run of sections that has another owner or epoch in the newer of two tables of one set, in section order. */
-export function eachChange(
+/** Calls `visit` for each range whose owner or epoch differs between two tables of one set, in section order. */
+export function forEachChange(
   older: RoutingTable,
   newer: RoutingTable,
-  tell: (run: { readonly firstSection: SectionId; readonly sectionCount: number }, before: Seen, after: Seen) => void,
+  visit: (range: { readonly firstSection: SectionId; readonly sectionCount: number }, before: RangeOwner, after: RangeOwner) => void,
 ): void {
   const before = new Cursor(older);
   const after = new Cursor(newer);
   for (let section = 0; !after.isAtEnd; ) {
     const sectionCount = Math.min(before.left, after.left);
     const isAlike = before.epoch === after.epoch && before.ownerId === after.ownerId;
-    if (!isAlike) tell({ firstSection: section as SectionId, sectionCount }, before, after);
+    if (!isAlike) visit({ firstSection: section as SectionId, sectionCount }, before, after);
     section += sectionCount;
     before.take(sectionCount);
     after.take(sectionCount);
   }
 }
 
-function push(runs: ChangedRun[], next: ChangedRun): void {
-  const last = runs.at(-1);
-  if (last !== undefined && last.firstSection + last.sectionCount === next.firstSection && last.alloc === next.alloc && last.epoch === next.epoch)
-    runs[runs.length - 1] = { ...last, sectionCount: last.sectionCount + next.sectionCount };
-  else runs.push(next);
+/** Merges adjacent changes that have the same new owner and epoch. */
+function changedRanges(older: RoutingTable, newer: RoutingTable): readonly ChangedRange[] {
+  const changed: ChangedRange[] = [];
+  forEachChange(older, newer, (range, _, { alloc, epoch }) => appendChange(changed, { ...range, alloc, epoch }));
+  return changed;
 }
 
-/** The runs of a table with some of them replaced; undefined when those reach past the end. */
-function patchRuns(
-  old: readonly SectionRun[],
-  changed: readonly ChangedRun[],
-  moved: (alloc: number | undefined) => number | undefined,
-): readonly SectionRun[] | undefined {
-  const runs: SectionRun[] = [];
+function appendChange(ranges: ChangedRange[], next: ChangedRange): void {
+  const last = ranges.at(-1);
+  if (last !== undefined && last.firstSection + last.sectionCount === next.firstSection && last.alloc === next.alloc && last.epoch === next.epoch)
+    ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + next.sectionCount };
+  else ranges.push(next);
+}
+
+/** Overlays the changed ranges on the old ones. Returns `undefined` if a change extends past the last section. */
+function patchRanges(
+  old: readonly SectionRange[],
+  changed: readonly ChangedRange[],
+  reindex: (alloc: number | undefined) => number | undefined,
+): readonly SectionRange[] | undefined {
+  const ranges: SectionRange[] = [];
   let at = 0;
   let end = 0;
   let next = 0;
-  const append = (run: SectionRun): void => {
-    const last = runs.at(-1);
-    if (last?.alloc === run.alloc && last?.epoch === run.epoch && last !== undefined)
-      runs[runs.length - 1] = { ...last, sectionCount: last.sectionCount + run.sectionCount };
-    else runs.push(run);
+  const append = (range: SectionRange): void => {
+    const last = ranges.at(-1);
+    if (last?.alloc === range.alloc && last?.epoch === range.epoch && last !== undefined)
+      ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + range.sectionCount };
+    else ranges.push(range);
   };
   for (const { sectionCount, alloc, epoch } of old) {
     end += sectionCount;
@@ -113,7 +148,7 @@ function patchRuns(
       const begin = change?.firstSection ?? end;
       if (begin > at) {
         const kept = Math.min(begin, end) - at;
-        append({ sectionCount: kept, alloc: moved(alloc), epoch });
+        append({ sectionCount: kept, alloc: reindex(alloc), epoch });
         at += kept;
       } else if (change !== undefined) {
         append({ sectionCount: change.sectionCount, alloc: change.alloc, epoch: change.epoch });
@@ -122,13 +157,13 @@ function patchRuns(
       }
     }
   }
-  return at === end && next === changed.length ? runs : undefined;
+  return at === end && next === changed.length ? ranges : undefined;
 }
 
-/** A place in the runs of a table. */
-class Cursor implements Seen {
+/** A position within the ranges of a table. */
+class Cursor implements RangeOwner {
   readonly #table: RoutingTable;
-  #run = 0;
+  #index = 0;
   left: number;
 
   constructor(table: RoutingTable) {
@@ -137,15 +172,15 @@ class Cursor implements Seen {
   }
 
   get isAtEnd(): boolean {
-    return this.#run >= this.#table.runs.length;
+    return this.#index >= this.#table.runs.length;
   }
 
   get epoch(): Epoch {
-    return (this.#table.runs[this.#run]?.epoch ?? 0) as Epoch;
+    return (this.#table.runs[this.#index]?.epoch ?? 0) as Epoch;
   }
 
   get alloc(): number | undefined {
-    return this.#table.runs[this.#run]?.alloc;
+    return this.#table.runs[this.#index]?.alloc;
   }
 
   get ownerId(): AllocId | undefined {
@@ -155,8 +190,8 @@ class Cursor implements Seen {
   take(count: number): void {
     this.left -= count;
     if (this.left > 0) return;
-    this.#run += 1;
-    this.left = this.#table.runs[this.#run]?.sectionCount ?? 0;
+    this.#index += 1;
+    this.left = this.#table.runs[this.#index]?.sectionCount ?? 0;
   }
 }
 
@@ -169,35 +204,4 @@ function isSameStores(one: readonly StoreEndpoint[], other: readonly StoreEndpoi
     one.length === other.length &&
     one.every(({ id, name, address }, at) => id === other[at]?.id && name === other[at].name && address === other[at].address)
   );
-}
-
-/** Tables that a server has seen, so that it can tell what changed since one of them. */
-const TABLES_KEPT_MAX = 32;
-
-/** The newest table of a server, and what makes older ones into it: each worked out once, however many ask. */
-export class TableHistory {
-  readonly #tables: RoutingTable[] = [];
-  readonly #deltas = new Map<RoutingTable, RoutingDelta | undefined>();
-
-  /** The newest; one that is not newer than what is here is ignored. */
-  add(table: RoutingTable): void {
-    const newest = this.#tables.at(-1);
-    if (newest === table || (newest !== undefined && !isNewer(table.version, newest.version))) return;
-    this.#tables.push(table);
-    if (this.#tables.length > TABLES_KEPT_MAX) this.#tables.shift();
-    this.#deltas.clear();
-  }
-
-  /** From the caller's version to the newest table; undefined when it is not known here, or the whole table says it better. */
-  deltaFrom(version: Version): RoutingDelta | undefined {
-    const newest = this.#tables.at(-1);
-    const known = this.#tables.find((table) => isSame(table.version, version));
-    if (newest === undefined || known === undefined || known === newest) return undefined;
-    if (!this.#deltas.has(known)) {
-      const delta = diffTables(known, newest);
-      // About as many bytes a run in both.
-      this.#deltas.set(known, delta !== undefined && delta.runs.length < newest.runs.length ? delta : undefined);
-    }
-    return this.#deltas.get(known);
-  }
 }

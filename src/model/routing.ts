@@ -3,12 +3,12 @@ import { type Geometry, sectionCountOf } from './geometry.js';
 import type { AllocId, Epoch, SectionId } from './ids.js';
 import type { Version } from './version.js';
 
-/** A process that clients or nodes can dial. */
+/** An AllocSvr as listed in the routing table. */
 export interface AllocEndpoint {
   readonly id: AllocId;
   /** `host:port` of its client-facing listener. */
   readonly address: string;
-  /** Failure domain: the arbiter spreads sections over them. '' means none was told. */
+  /** The failure domain, or '' if none is configured. The arbiter spreads sections across zones. */
   readonly zone: string;
 }
 
@@ -19,101 +19,102 @@ export interface StoreEndpoint {
   readonly address: string;
 }
 
-/** Neighbouring sections with one owner and one epoch. */
-export interface SectionRun {
+/** A range of sections with the same owner and epoch. */
+export interface SectionRange {
   readonly sectionCount: number;
-  /** Index into `allocs`; undefined while nobody owns them. */
+  /** Index into `allocs`, or `undefined` if the range has no owner. */
   readonly alloc: number | undefined;
   readonly epoch: Epoch;
 }
 
 /**
- * Who serves what: the whole map from section to AllocSvr (article, "Disaster 2.0").
- * Invariant: the runs lie side by side and cover every section of the set exactly once.
+ * Maps every section to the AllocSvr that owns it (article, "Disaster 2.0"). The map is run-length encoded in `runs`,
+ * which is named after the wire field.
+ * Invariant: the ranges are contiguous and cover every section of the set exactly once.
  */
 export interface RoutingTable {
   readonly version: Version;
   readonly geometry: Geometry;
   readonly allocs: readonly AllocEndpoint[];
   readonly stores: readonly StoreEndpoint[];
-  readonly runs: readonly SectionRun[];
-  /** The cluster that it is of, 32 hex digits. Undefined: a store of 0.1.0 told it. */
+  readonly runs: readonly SectionRange[];
+  /** 32 hex digits, or `undefined` if the table came from a store of release 0.1.0. */
   readonly clusterId?: string | undefined;
   /** The clusters that this one was restored from, newest first. */
   readonly formerClusterIds?: readonly string[] | undefined;
 }
 
 export interface Owner {
-  /** Undefined while nobody owns the section. */
+  /** `undefined` if the section has no owner. */
   readonly alloc: AllocEndpoint | undefined;
   readonly epoch: Epoch;
 }
 
-/** Looks sections up in a table: in an array with the run of each section. */
+/** Looks up the owner of a section in constant time. */
 export class RoutingIndex {
   readonly table: RoutingTable;
-  /** The narrowest that holds every run: a process may have many clients, each with an index. */
-  readonly #runs: Uint8Array | Uint16Array | Uint32Array;
+  /** Each section's index into `table.runs`. The narrowest type is used because a process may have many clients. */
+  readonly #rangeIndexes: Uint8Array | Uint16Array | Uint32Array;
 
-  /** The table must be well-formed: a codec checked it, or this program made it. */
+  /** The table must be well-formed, i.e. validated by a codec or built by this program. */
   constructor(table: RoutingTable) {
     this.table = table;
     const sectionCount = sectionCountOf(table.geometry);
-    this.#runs = placesFor(table.runs.length, sectionCount);
+    this.#rangeIndexes = newIndexArray(table.runs.length, sectionCount);
     let next = 0;
-    for (const [run, { sectionCount: count }] of table.runs.entries()) {
-      this.#runs.fill(run, next, next + count);
+    for (const [range, { sectionCount: count }] of table.runs.entries()) {
+      this.#rangeIndexes.fill(range, next, next + count);
       next += count;
     }
-    assert(next === sectionCount, 'the runs of a routing table cover every section once');
+    assert(next === sectionCount, 'the ranges of a routing table cover every section once');
   }
 
   ownerOf(section: SectionId): Owner {
-    const { alloc, epoch } = this.runOf(section);
+    const { alloc, epoch } = this.rangeOf(section);
     return { alloc: alloc === undefined ? undefined : this.table.allocs[alloc], epoch };
   }
 
-  runOf(section: SectionId): SectionRun {
-    const run = this.table.runs[this.#runs[section] ?? Number.NaN];
-    assert(run !== undefined, 'section outside the routing table');
-    return run;
+  rangeOf(section: SectionId): SectionRange {
+    const range = this.table.runs[this.#rangeIndexes[section] ?? Number.NaN];
+    assert(range !== undefined, 'section outside the routing table');
+    return range;
   }
 }
 
-function placesFor(runCount: number, sectionCount: number): Uint8Array | Uint16Array | Uint32Array {
-  if (runCount <= 2 ** 8) return new Uint8Array(sectionCount);
-  return runCount <= 2 ** 16 ? new Uint16Array(sectionCount) : new Uint32Array(sectionCount);
+function newIndexArray(rangeCount: number, sectionCount: number): Uint8Array | Uint16Array | Uint32Array {
+  if (rangeCount <= 2 ** 8) return new Uint8Array(sectionCount);
+  return rangeCount <= 2 ** 16 ? new Uint16Array(sectionCount) : new Uint32Array(sectionCount);
 }
 
-/** Neighbouring sections with one owner, with the uids that they hold: a run of a routing table, for people and programs. */
-export interface RouteLine {
+/** One range of a routing table with its uids and owner resolved, for display and JSON output. */
+export interface RouteRow {
   readonly firstSection: number;
   readonly lastSection: number;
   readonly firstUid: bigint;
   readonly lastUid: bigint;
-  /** '' while nobody owns them. */
+  /** '' if the range has no owner. */
   readonly alloc: string;
   readonly address: string;
-  /** Counts their owners. 64 bits on the wire: text in JSON, as everywhere. */
+  /** A bigint because it has 64 bits on the wire. JSON output shows it as a string, like all 64-bit values. */
   readonly epoch: bigint;
 }
 
-/** The runs of a table, in order: those that reach `fromSection` or beyond, at most `limit` of them. Default: all. */
-export function routeLinesOf(
+/** Returns up to `limit` rows in section order, starting with the range that contains `fromSection`. */
+export function routeRowsOf(
   { geometry, allocs, runs }: RoutingTable,
   { fromSection = 0, limit = runs.length }: { readonly fromSection?: number; readonly limit?: number } = {},
-): RouteLine[] {
+): RouteRow[] {
   const size = BigInt(geometry.uidsPerSection);
-  const lines: RouteLine[] = [];
+  const rows: RouteRow[] = [];
   let nextSection = 0;
-  for (const run of runs) {
-    if (lines.length === limit) break;
+  for (const range of runs) {
+    if (rows.length === limit) break;
     const firstSection = nextSection;
-    nextSection += run.sectionCount;
+    nextSection += range.sectionCount;
     if (nextSection <= fromSection) continue;
     const end = geometry.firstUid + BigInt(nextSection) * size - 1n;
-    const owner = run.alloc === undefined ? undefined : allocs[run.alloc];
-    lines.push({
+    const owner = range.alloc === undefined ? undefined : allocs[range.alloc];
+    rows.push({
       firstSection,
       lastSection: nextSection - 1,
       firstUid: geometry.firstUid + BigInt(firstSection) * size,
@@ -121,8 +122,8 @@ export function routeLinesOf(
       lastUid: end < geometry.lastUid ? end : geometry.lastUid,
       alloc: owner?.id ?? '',
       address: owner?.address ?? '',
-      epoch: BigInt(run.epoch),
+      epoch: BigInt(range.epoch),
     });
   }
-  return lines;
+  return rows;
 }

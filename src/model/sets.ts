@@ -2,7 +2,7 @@ import { SeqError, show } from '../base/errors.js';
 import { isDialable } from './address.js';
 import { parseName, type Uid, UID_MAX } from './ids.js';
 
-/** One set as others see it: a uid range with its own StoreSvrs and AllocSvrs, sharing nothing with other sets. */
+/** One entry of the set map. A set is a uid range with its own StoreSvrs and AllocSvrs; sets share nothing. */
 export interface SetEntry {
   readonly name: string;
   readonly firstUid: bigint;
@@ -14,20 +14,23 @@ export interface SetEntry {
   readonly clusterId: string;
 }
 
-/** All sets, in uid order. Every set keeps a copy for clients; the home set decides. Invariant: ranges never overlap. */
+/**
+ * All sets, in uid order. Every set serves a copy to clients, but only the home set changes the map.
+ * Invariant: the uid ranges never overlap (allocation rule 1).
+ */
 export interface SetMap {
-  /** Grows by 1 with each change; 0: there is only the set that answers. */
+  /** Incremented by each change. 0 means that the responding set is the only one. */
   readonly version: number;
-  /** The name of the set that decides; '' with version 0. */
+  /** The name of the set that holds the authoritative map, or '' at version 0. */
   readonly home: string;
   readonly sets: readonly SetEntry[];
 }
 
 export const NO_SETS: SetMap = { version: 0, home: '', sets: [] };
-export const SETS_MAX = 1_000;
+const SETS_MAX = 1_000;
 const SEEDS_MAX = 16;
 
-/** Throws INVALID_ARGUMENT, with the value and the rule, unless the map is one; returns its sets in uid order. */
+/** Returns the map with its sets sorted by uid. Throws INVALID_ARGUMENT if the map is invalid. */
 export function parseSetMap({ version, home, sets }: SetMap): SetMap {
   if (!Number.isSafeInteger(version) || version < 1) throw invalid(`the version of a set map must be at least 1, got ${version}`);
   if (sets.length < 1 || sets.length > SETS_MAX) throw invalid(`a set map has 1 to ${SETS_MAX} sets, got ${sets.length}`);
@@ -45,7 +48,7 @@ export function parseSetMap({ version, home, sets }: SetMap): SetMap {
   return { version, home, sets: sorted };
 }
 
-/** Throws INVALID_ARGUMENT when a set of `before` is gone or has moved: clients hold on to what they know. */
+/** Throws INVALID_ARGUMENT if a set was removed or moved, or the home set changed, because clients cache the map. */
 export function checkSetChange(before: SetMap, after: SetMap): void {
   for (const { name, firstUid, lastUid, clusterId } of before.sets) {
     const same = after.sets.find((set) => set.name === name);
@@ -56,7 +59,7 @@ export function checkSetChange(before: SetMap, after: SetMap): void {
   if (before.version > 0 && after.home !== before.home) throw invalid(`the home set is ${before.home} and must stay so, got ${show(after.home)}`);
 }
 
-/** The set that the uid belongs to; undefined when it is in none. */
+/** Returns the set that contains the uid, or `undefined` if no set does. */
 export function setOf({ sets }: SetMap, uid: Uid): SetEntry | undefined {
   let low = 0;
   let high = sets.length - 1;

@@ -1,11 +1,11 @@
 /**
- * A version of the routing table, or of anything else that a restore must outdo: compared as (generation, value), so
- * that clients of an old cluster accept the restored one and never the reverse (DESIGN 3.1).
+ * A version of the routing table, or of other state that a restore must supersede. Versions compare as (generation,
+ * value), so clients of the old cluster accept the restored one but never the reverse (allocation rule 7).
  */
 export interface Version {
-  /** Unix seconds of the bootstrap, restore or forced recovery that began this history. 0: none. */
+  /** The time of the bootstrap, restore or forced recovery that began this history, in Unix seconds; 0 if none. */
   readonly generation: number;
-  /** Grows by 1 with each committed change of the table within the generation. 0: none yet. */
+  /** Incremented by each committed change of the table within the generation; 0 before the first. */
   readonly value: number;
 }
 
@@ -20,7 +20,7 @@ export function isSame(one: Version, other: Version): boolean {
   return one.generation === other.generation && one.value === other.value;
 }
 
-/** Also of one from the wire, where both parts have 64 bits. */
+/** Formats a version as `generation.value`. Also accepts the wire form, in which both parts are bigints. */
 export function showVersion({ generation, value }: { readonly [Part in keyof Version]: number | bigint }): string {
   return `${generation}.${value}`;
 }

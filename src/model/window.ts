@@ -1,21 +1,21 @@
 import type { AllocId, Epoch, SectionId, Seq } from './ids.js';
 
-/** How far one raise may lift the maxSeq of a section: a wrong request must not burn the number space. */
-export const RAISE_LIFT_MAX = 2n ** 40n;
+/** The most that one raise may add to a maxSeq, so that a faulty request cannot exhaust the number space. */
+export const RAISE_DELTA_MAX = 2n ** 40n;
 
-/** No raise that an AllocSvr asks for by itself reaches further than this above the hottest counter: bounds the jump after a crash. */
+/** The most that an automatic raise reserves above a section's highest counter. It bounds the gap after a crash. */
 export const RAISE_AHEAD_MAX = 10_000_000n;
 
 /**
- * The counters that the owner of an epoch left behind. Only the opener of the next epoch may install them, once, before
- * its first answer, and only if they have this digest (DESIGN 3.2).
+ * Identifies the counters that an owner handed off at the end of its epoch. Only the owner of the next epoch may
+ * install them: once, before its first reply, and only if the digest matches (allocation rules 15 and 16).
  */
 export interface Handoff {
   /** The epoch that ended. */
   readonly epoch: Epoch;
   /** SHA-256 of the counters, 64 hex digits. */
   readonly digest: string;
-  /** The AllocSvr that has them. */
+  /** The AllocSvr that holds the counters. */
   readonly from: AllocId;
 }
 
@@ -23,68 +23,68 @@ export function isSameHandoff(one: Handoff | undefined, other: Handoff | undefin
   return one === other || (one?.epoch === other?.epoch && one?.digest === other?.digest && one?.from === other?.from);
 }
 
-/** Neighbouring sections that a planned move is to bring: their counters may be copied in advance. */
-export interface IncomingRun {
+/** A range that a planned move will bring to this AllocSvr, which may copy the counters in advance. */
+export interface IncomingRange {
   readonly firstSection: SectionId;
   /** At least 1. */
   readonly sectionCount: number;
-  /** That of the present owner. */
+  /** The epoch of the current owner. */
   readonly epoch: Epoch;
   readonly from: AllocId;
-  /** `host:port` of the present owner. */
+  /** `host:port` of the current owner. */
   readonly fromAddress: string;
 }
 
-/** Neighbouring sections of one owner with equal numbers. Invariant: base <= maxSeq, both committed. */
-export interface WindowRun {
+/** A range of sections with the same owner, epoch and window. Invariant: base <= maxSeq, both committed. */
+export interface WindowRange {
   readonly firstSection: SectionId;
   /** At least 1. */
   readonly sectionCount: number;
   readonly epoch: Epoch;
-  /** Whatever former epochs handed out lies at or below it; this epoch hands out numbers above it. */
+  /** Earlier epochs allocated only numbers up to `base`. This epoch allocates above it. */
   readonly base: Seq;
-  /** Numbers up to it, inclusive, may be handed out. */
+  /** The highest number that may be allocated. */
   readonly maxSeq: Seq;
-  /** A planned move waits for the owner to seal and release these sections. */
+  /** True if a planned move is waiting for the owner to seal and release these sections. */
   readonly leaving: boolean;
-  /** Who is to have them, when leaving. */
+  /** The successor, if the sections are leaving. */
   readonly next?: AllocId;
-  /** What the former epoch left behind, and where it is; absent: nothing. */
+  /** The counters that the previous epoch handed off, if any. */
   readonly handoff?: Handoff & {
-    /** `host:port` of `from`; absent: it is not known any more. */
+    /** `host:port` of `from`, if it is still known. */
     readonly fromAddress?: string;
   };
 }
 
-/** Lays `next` onto the end of `runs`, joining it with the last one when the two touch and `isAlike` says so. */
-export function appendRun<Run extends { readonly firstSection: number; readonly sectionCount: number }>(
-  runs: Run[],
-  next: Run,
-  isAlike: (one: Run, other: Run) => boolean,
+/** Appends `next` to `ranges`. Merges it into the last range if the two are adjacent and `isAlike` holds. */
+export function appendRange<Range extends { readonly firstSection: number; readonly sectionCount: number }>(
+  ranges: Range[],
+  next: Range,
+  isAlike: (one: Range, other: Range) => boolean,
 ): void {
-  const last = runs.at(-1);
+  const last = ranges.at(-1);
   if (last !== undefined && last.firstSection + last.sectionCount === next.firstSection && isAlike(last, next)) {
-    runs[runs.length - 1] = { ...last, sectionCount: last.sectionCount + next.sectionCount };
+    ranges[ranges.length - 1] = { ...last, sectionCount: last.sectionCount + next.sectionCount };
   } else {
-    runs.push(next);
+    ranges.push(next);
   }
 }
 
 /**
- * Runs of alike neighbours in [0, count): `isAlike(i, j)` compares two places, `make` gets each run. For long lists of
- * which neighbours mostly share one value: nothing is allocated per place.
+ * Groups the indexes in [0, count) into ranges. `isAlike` compares two indexes, and `make` builds each range. Nothing
+ * is allocated per index, which suits long lists in which most neighbours are equal.
  */
-export function collectRuns<Run>(parts: {
+export function collectRanges<Range>(options: {
   readonly count: number;
   readonly isAlike: (one: number, other: number) => boolean;
-  readonly make: (first: number, count: number) => Run;
-}): Run[] {
-  const runs: Run[] = [];
+  readonly make: (first: number, count: number) => Range;
+}): Range[] {
+  const ranges: Range[] = [];
   let first = 0;
-  for (let place = 1; place <= parts.count; place += 1) {
-    if (place < parts.count && parts.isAlike(first, place)) continue;
-    runs.push(parts.make(first, place - first));
-    first = place;
+  for (let index = 1; index <= options.count; index += 1) {
+    if (index < options.count && options.isAlike(first, index)) continue;
+    ranges.push(options.make(first, index - first));
+    first = index;
   }
-  return runs;
+  return ranges;
 }

@@ -1,72 +1,73 @@
-import type { RaftCore } from './core.js';
 import { appendOwn, broadcastAppend } from './leader.js';
 import type { MessageOf } from './message.js';
 import { jointIds, jointVoteResult } from './quorum.js';
+import type { RaftState } from './state.js';
 
-/** preVote: would you vote for me? transfer: the leader asked for this election itself, and it cannot wait. */
+/** A `transfer` round is an election that the leader requested, so voters ignore the leader's lease. */
 type Round = 'preVote' | 'vote' | 'transfer';
 
-/** Asks for votes, unless this node leads or may not lead. */
-export function campaign(core: RaftCore, wanted?: 'transfer'): void {
-  if (core.role === 'leader' || !core.isPromotable) return;
-  // It does not know yet whose votes count (raft.md hazard 26).
-  if (hasUnappliedConfChange(core)) return;
-  // A transfer is no sign of a partition: no need to ask twice (thesis 3.10).
-  startRound(core, wanted ?? (core.options.preVote ? 'preVote' : 'vote'));
+/** Starts an election unless this node is the leader or is not promotable. */
+export function campaign(raft: RaftState, cause?: 'transfer'): void {
+  if (raft.role === 'leader' || !raft.isPromotable) return;
+  // Until the change is applied, the node does not know whose votes count (Raft hazard 26).
+  if (hasUnappliedConfChange(raft)) return;
+  // A transfer skips the pre-vote, because the node is known not to be partitioned (thesis 3.10).
+  startRound(raft, cause ?? (raft.options.preVote ? 'preVote' : 'vote'));
 }
 
 /** Starts a round of votes, or of pre-votes (Raft 5.2, thesis 9.6). */
-function startRound(core: RaftCore, round: Round): void {
+function startRound(raft: RaftState, round: Round): void {
   const type = round === 'preVote' ? 'preVote' : 'vote';
-  if (type === 'preVote') core.becomePreCandidate();
-  else core.becomeCandidate();
-  const term = type === 'preVote' ? core.term + 1 : core.term;
-  const { index: lastIndex, term: lastTerm } = core.log.last;
-  for (const voter of jointIds(core.voters)) {
-    // The own vote takes the way of all votes: it counts once it is on disk.
-    if (voter === core.id) core.send(voter, { type: `${type}Reply`, granted: true }, { term });
-    else if (type === 'preVote') core.send(voter, { type, lastIndex, lastTerm }, { term });
-    else core.send(voter, { type, lastIndex, lastTerm, isTransfer: round === 'transfer' }, { term });
+  if (type === 'preVote') raft.becomePreCandidate();
+  else raft.becomeCandidate();
+  const term = type === 'preVote' ? raft.term + 1 : raft.term;
+  const { index: lastIndex, term: lastTerm } = raft.log.last;
+  for (const voter of jointIds(raft.voters)) {
+    // The candidate sends its own vote to itself, so that the vote counts only once it is on disk.
+    if (voter === raft.id) raft.send(voter, { type: `${type}Reply`, granted: true }, { term });
+    else if (type === 'preVote') raft.send(voter, { type, lastIndex, lastTerm }, { term });
+    else raft.send(voter, { type, lastIndex, lastTerm, isTransfer: round === 'transfer' }, { term });
   }
 }
 
 /**
- * One vote per term, first come, first served, to a log at least as complete as ours (Raft 5.2, 5.4.1). A learner votes
- * too: it may have been made a voter and not know it yet, and its vote may be needed to tell it (raft.md hazard 27).
+ * Grants one vote per term, to the first candidate whose log is at least as up to date as ours (Raft 5.2, 5.4.1). A
+ * learner votes too, because it may have been promoted without knowing it, and the group may need its vote to elect a
+ * leader (Raft hazard 27).
  */
-export function onVote(core: RaftCore, message: MessageOf<'vote'> | MessageOf<'preVote'>): void {
-  const isFree =
-    core.votedFor === message.from ||
-    (core.votedFor === undefined && core.leaderId === undefined) ||
-    (message.type === 'preVote' && message.term > core.term);
-  const granted = isFree && core.log.isUpToDate({ index: message.lastIndex, term: message.lastTerm });
+export function onVote(raft: RaftState, message: MessageOf<'vote'> | MessageOf<'preVote'>): void {
+  const canVote =
+    raft.votedFor === message.from ||
+    (raft.votedFor === undefined && raft.leaderId === undefined) ||
+    (message.type === 'preVote' && message.term > raft.term);
+  const granted = canVote && raft.log.isUpToDate({ index: message.lastIndex, term: message.lastTerm });
   if (granted && message.type === 'vote') {
-    core.votedFor = message.from;
-    core.electionElapsed = 0;
+    raft.votedFor = message.from;
+    raft.electionElapsed = 0;
   }
-  // A grant names the term it is for; a refusal tells ours, so that a candidate of the past learns it.
-  core.send(message.from, { type: `${message.type}Reply`, granted }, { term: granted ? message.term : core.term });
+  // A grant carries the requested term. A rejection carries our term, so that a stale candidate learns it.
+  raft.send(message.from, { type: `${message.type}Reply`, granted }, { term: granted ? message.term : raft.term });
 }
 
-export function onVoteReply(core: RaftCore, message: MessageOf<'voteReply'> | MessageOf<'preVoteReply'>): void {
-  if (message.type === 'preVoteReply' ? core.role !== 'preCandidate' : core.role !== 'candidate') return;
-  // A grant of an earlier round of pre-votes says nothing about this one.
-  if (message.type === 'preVoteReply' && message.granted && message.term !== core.term + 1) return;
-  // By voter, and the first answer counts: a repeated message is not a second vote (raft.md hazard 4).
-  if (!core.votes.has(message.from)) core.votes.set(message.from, message.granted);
+export function onVoteReply(raft: RaftState, message: MessageOf<'voteReply'> | MessageOf<'preVoteReply'>): void {
+  if (message.type === 'preVoteReply' ? raft.role !== 'preCandidate' : raft.role !== 'candidate') return;
+  // Ignore a grant from an earlier pre-vote round.
+  if (message.type === 'preVoteReply' && message.granted && message.term !== raft.term + 1) return;
+  // Only a voter's first reply counts, so a duplicate message is not a second vote (Raft hazard 4).
+  if (!raft.votes.has(message.from)) raft.votes.set(message.from, message.granted);
 
-  const result = jointVoteResult(core.voters, (voter) => core.votes.get(voter));
-  if (result === 'lost') return core.becomeFollower(core.term, undefined);
+  const result = jointVoteResult(raft.voters, (voter) => raft.votes.get(voter));
+  if (result === 'lost') return raft.becomeFollower(raft.term, undefined);
   if (result === 'pending') return;
-  if (core.role === 'preCandidate') return startRound(core, 'vote');
-  core.becomeLeader();
-  // The no-op: only an entry of the own term can be committed by counting (Raft 5.4.2).
-  appendOwn(core, [{ type: 'normal', data: new Uint8Array() }]);
-  broadcastAppend(core);
+  if (raft.role === 'preCandidate') return startRound(raft, 'vote');
+  raft.becomeLeader();
+  // Append a no-op, because a leader commits by counting replicas only for entries of its own term (Raft 5.4.2).
+  appendOwn(raft, [{ type: 'normal', data: new Uint8Array() }]);
+  broadcastAppend(raft);
 }
 
-function hasUnappliedConfChange({ log, options }: RaftCore): boolean {
-  // In pages: how much was committed and not applied has no bound.
+function hasUnappliedConfChange({ log, options }: RaftState): boolean {
+  // Scan in pages, because the number of committed but unapplied entries is unbounded.
   for (let from = log.appliedIndex + 1; from <= log.commitIndex; ) {
     const entries = log.entries(from, log.commitIndex, options.maxApplyBytes);
     if (entries.some(({ type }) => type === 'confChange')) return true;

@@ -1,74 +1,61 @@
-import { isPossible, trackedFrom } from './conf-change.js';
-import type { RaftCore } from './core.js';
+import { isValidConf, trackedFrom } from './conf-change.js';
 import { campaign } from './election.js';
 import type { Append, MessageOf } from './message.js';
+import type { RaftState } from './state.js';
 import type { Index, NodeId, Snapshot } from './types.js';
 
-/** Entries from the leader of this term (Raft 5.3). */
-export function onAppend(core: RaftCore, message: MessageOf<'append'>): void {
-  if (!obeys(core, message.from)) return;
-  const { log } = core;
-  // Old news: what is committed here matches every leader.
-  if (message.previousIndex < log.commitIndex) return holds(core, message.from, log.commitIndex);
+/** Appends entries from the current leader (Raft 5.3). */
+export function onAppend(raft: RaftState, message: MessageOf<'append'>): void {
+  if (!acceptLeader(raft, message.from)) return;
+  const { log } = raft;
+  // The append is stale. Our committed entries match every leader's log, so acknowledge those.
+  if (message.previousIndex < log.commitIndex) return acknowledge(raft, message.from, log.commitIndex);
   if (!isWellFormed(message)) return;
   const index = log.accept({ index: message.previousIndex, term: message.previousTerm }, message.entries, message.commitIndex);
-  if (index !== undefined) return holds(core, message.from, index);
+  if (index !== undefined) return acknowledge(raft, message.from, index);
 
-  // Fast backtracking: the largest place that can match skips whole terms at a time.
+  // Hint at the highest index that can match, so that the leader backtracks by whole terms.
   const hint = log.findConflictByTerm(Math.min(message.previousIndex, log.lastIndex), message.previousTerm);
-  core.send(message.from, { type: 'appendReply', index: message.previousIndex, rejected: true, hintIndex: hint.index, hintTerm: hint.term });
+  raft.send(message.from, { type: 'appendReply', index: message.previousIndex, rejected: true, hintIndex: hint.index, hintTerm: hint.term });
 }
 
-/** The leader lives; it may also tell how far the log is committed. */
-export function onHeartbeat(core: RaftCore, message: MessageOf<'heartbeat'>): void {
-  if (!obeys(core, message.from)) return;
-  core.log.commitTo(message.commitIndex);
-  core.send(message.from, { type: 'heartbeatReply', readRound: message.readRound });
+/** Resets the election timer and adopts the leader's commit index. */
+export function onHeartbeat(raft: RaftState, message: MessageOf<'heartbeat'>): void {
+  if (!acceptLeader(raft, message.from)) return;
+  raft.log.commitTo(message.commitIndex);
+  raft.send(message.from, { type: 'heartbeatReply', readRound: message.readRound });
 }
 
-/** The leader no longer has what this node needs, and sends the state instead (Raft 7). */
-export function onSnapshot(core: RaftCore, message: MessageOf<'snapshot'>): void {
-  if (!obeys(core, message.from)) return;
-  const isRestored = restores(core, message.snapshot);
-  holds(core, message.from, isRestored ? core.log.lastIndex : core.log.commitIndex);
+/** Handles a snapshot, which the leader sends when it has compacted entries that this node needs (Raft 7). */
+export function onSnapshot(raft: RaftState, message: MessageOf<'snapshot'>): void {
+  if (!acceptLeader(raft, message.from)) return;
+  const isRestored = tryRestore(raft, message.snapshot);
+  acknowledge(raft, message.from, isRestored ? raft.log.lastIndex : raft.log.commitIndex);
 }
 
-/** False: the log says as much or more, or this is no snapshot for this node. */
-function restores(core: RaftCore, snapshot: Snapshot): boolean {
-  const { log } = core;
-  const { index, confState } = snapshot;
-  if (index <= log.commitIndex) return false;
-  // Who becomes a learner next is an outgoing voter.
-  const isMember = [confState.voters, confState.votersOutgoing, confState.learners].some((ids) => ids.includes(core.id));
-  if (!isMember || confState.voters.length === 0 || !isPossible(confState)) return false;
-  if (log.has(snapshot)) {
-    // The entries are here, and now known to be committed: no need to replace them.
-    log.commitTo(index);
-    return false;
-  }
-  log.restore(snapshot);
-  core.track(trackedFrom(confState, { lastIndex: log.lastIndex, limits: core.inflightLimits }));
-  return true;
+export function onReadIndexReply(raft: RaftState, { context, index }: MessageOf<'readIndexReply'>): void {
+  if (raft.role === 'follower') raft.answerRead({ context, index });
 }
 
-function holds(core: RaftCore, leaderId: NodeId, index: Index): void {
-  core.send(leaderId, { type: 'appendReply', index, rejected: false, hintIndex: 0, hintTerm: 0 });
+/** Campaigns immediately, without a pre-vote, because the leader is transferring leadership to this node. */
+export function onTimeoutNow(raft: RaftState): void {
+  if (raft.role === 'follower') campaign(raft, 'transfer');
 }
 
-/** Follows the leader of this term. False: there cannot be two, so whoever says so is not believed. */
-function obeys(core: RaftCore, leaderId: NodeId): boolean {
-  if (core.role === 'leader') return false;
-  if (core.role !== 'follower') {
-    core.becomeFollower(core.term, leaderId);
+/** Follows the sender. Returns false if this term already has a different leader, since it cannot have two. */
+function acceptLeader(raft: RaftState, leaderId: NodeId): boolean {
+  if (raft.role === 'leader') return false;
+  if (raft.role !== 'follower') {
+    raft.becomeFollower(raft.term, leaderId);
     return true;
   }
-  if (core.leaderId !== undefined && core.leaderId !== leaderId) return false;
-  core.electionElapsed = 0;
-  core.leaderId = leaderId;
+  if (raft.leaderId !== undefined && raft.leaderId !== leaderId) return false;
+  raft.electionElapsed = 0;
+  raft.leaderId = leaderId;
   return true;
 }
 
-/** A peer's message is not trusted: one with holes, or with terms that no log can have, is dropped. */
+/** Rejects an append with index gaps or impossible terms, because a peer's messages are untrusted. */
 function isWellFormed({ previousIndex, previousTerm, entries, term }: Append & { readonly term: number }): boolean {
   let lastTerm = previousTerm;
   return entries.every((entry, offset) => {
@@ -78,7 +65,24 @@ function isWellFormed({ previousIndex, previousTerm, entries, term }: Append & {
   });
 }
 
-/** Whoever else campaigns in this term has asked for pre-votes first; this node was asked to. */
-export function onTimeoutNow(core: RaftCore): void {
-  if (core.role === 'follower') campaign(core, 'transfer');
+/** Returns false if the log already covers the snapshot, or its configuration is invalid or lacks this node. */
+function tryRestore(raft: RaftState, snapshot: Snapshot): boolean {
+  const { log } = raft;
+  const { index, confState } = snapshot;
+  if (index <= log.commitIndex) return false;
+  // `learnersNext` needs no check, because it is a subset of the outgoing voters.
+  const isMember = [confState.voters, confState.votersOutgoing, confState.learners].some((ids) => ids.includes(raft.id));
+  if (!isMember || confState.voters.length === 0 || !isValidConf(confState)) return false;
+  if (log.has(snapshot)) {
+    // The log already has these entries, so committing them is enough.
+    log.commitTo(index);
+    return false;
+  }
+  log.restore(snapshot);
+  raft.track(trackedFrom(confState, { lastIndex: log.lastIndex, limits: raft.inflightLimits }));
+  return true;
+}
+
+function acknowledge(raft: RaftState, leaderId: NodeId, index: Index): void {
+  raft.send(leaderId, { type: 'appendReply', index, rejected: false, hintIndex: 0, hintTerm: 0 });
 }

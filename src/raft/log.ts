@@ -1,47 +1,49 @@
 import { assert } from '../base/assert.js';
 import { type Entry, type EntryId, type Index, payloadSize, sizeOf, type Snapshot, type Term, totalSize } from './types.js';
 
-/** The part of the log that is on disk, read synchronously. The driver's storage brings it. */
+/** Synchronous access to the part of the log that is on disk. The driver's storage implements it. */
 export interface LogReader {
-  /** 1, or the first index after what was compacted away. */
+  /** The first index that has not been compacted, initially 1. */
   readonly firstIndex: Index;
-  /** firstIndex - 1 when nothing follows what was compacted away. */
+  /** `firstIndex - 1` if the log is empty. */
   readonly lastIndex: Index;
-  /** Undefined when the log does not know: missing is not zero. Known from firstIndex - 1 on; index 0 has term 0. */
+  /** Returns `undefined`, never 0, outside [firstIndex - 1, lastIndex]. Index 0 has term 0. */
   termAt(index: Index): Term | undefined;
   /** Entries in [from, to], in order, as many as fit into `maxBytes` but at least one. `from` is at least firstIndex. */
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[];
 }
 
-/** A leader knows entries that this node acknowledged and no longer has: its disk was lost, or is an old copy. */
+/** This node no longer has entries that it acknowledged. Its disk was lost or replaced by an old copy. */
 export class LogLostError extends Error {
   override readonly name = 'LogLostError';
 }
 
 /**
- * The log as the core sees it: what is on disk, then what is on its way there.
+ * The Raft log, made of the stable entries on disk followed by the unstable entries that are still being written.
  *
- * Invariants: entries are contiguous from firstIndex; committed entries never change; appliedIndex <= applyingIndex <=
- * commitIndex <= lastIndex; only entries that are on this node's disk are handed out to be applied (unless `appliesUnstable`).
+ * Invariants:
+ * - Entries are contiguous from firstIndex, and committed entries never change.
+ * - appliedIndex <= applyingIndex <= commitIndex <= lastIndex.
+ * - Only stable entries are applied, unless `appliesUnstable` is set.
  */
 export class RaftLog {
   commitIndex: Index;
-  /** Handed out to be applied. */
+  /** The last index passed to the driver to apply. */
   applyingIndex: Index;
-  /** Applied for certain. */
+  /** The last index that the driver reported as applied. */
   appliedIndex: Index;
   readonly #stable: LogReader;
   readonly #maxApplyBytes: number;
   readonly #appliesUnstable: boolean;
-  /** In memory, not known to be on disk yet; #unstable[0] has index #offset. */
+  /** Entries not yet known to be on disk. The first has index #offset. */
   #unstable: Entry[] = [];
   #offset: Index;
-  /** Entries below it have been handed to the storage. */
+  /** Entries below this index have been passed to the storage. */
   #inProgress: Index;
-  /** Takes the place of everything before #offset, and is not known to be on disk yet. */
+  /** A snapshot that replaces everything before #offset and is not yet known to be on disk. */
   #snapshot: Snapshot | undefined;
   #isSnapshotInProgress = false;
-  /** Handed out to be applied and not applied yet. */
+  /** The size of the entries in (appliedIndex, applyingIndex]. */
   #applyingBytes = 0;
   #isApplyingPaused = false;
 
@@ -51,7 +53,7 @@ export class RaftLog {
     this.#appliesUnstable = appliesUnstable;
     this.#offset = stable.lastIndex + 1;
     this.#inProgress = this.#offset;
-    // What was compacted away had been applied.
+    // Compacted entries have always been applied.
     this.commitIndex = stable.firstIndex - 1;
     this.applyingIndex = this.commitIndex;
     this.appliedIndex = this.commitIndex;
@@ -72,7 +74,7 @@ export class RaftLog {
     return { index, term };
   }
 
-  /** Undefined when the log does not know: it does not reach there, or no longer does. */
+  /** Returns `undefined` if the index is compacted or beyond the end of the log. */
   termAt(index: Index): Term | undefined {
     if (index >= this.#offset) return this.#unstable[index - this.#offset]?.term;
     if (this.#snapshot !== undefined) return index === this.#snapshot.index ? this.#snapshot.term : undefined;
@@ -83,13 +85,16 @@ export class RaftLog {
     return this.termAt(index) === term;
   }
 
-  /** Is a log that ends with `other` at least as complete as ours? (Raft 5.4.1) */
+  /** Whether a log that ends with `other` is at least as up to date as this log (Raft 5.4.1). */
   isUpToDate(other: EntryId): boolean {
     const last = this.last;
     return other.term > last.term || (other.term === last.term && other.index >= last.index);
   }
 
-  /** Entries in [from, to], as many as fit into `maxBytes`, at least one; empty when from > to. `from` is at least firstIndex. */
+  /**
+   * Returns the entries in [from, to] that fit into `maxBytes`, but at least one unless from > to. `from` must be at
+   * least firstIndex.
+   */
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[] {
     if (from > to) return [];
     const stable = from < this.#offset ? this.#stable.entries(from, Math.min(to, this.#offset - 1), maxBytes) : [];
@@ -97,8 +102,8 @@ export class RaftLog {
     if (next > to || next < this.#offset) return stable;
     let leftBytes = stable.length === 0 ? maxBytes : maxBytes - totalSize(stable);
     const taken = stable.length === 0 ? [] : [...stable];
-    for (let place = next - this.#offset; place <= to - this.#offset; place += 1) {
-      const entry = this.#unstable[place];
+    for (let offset = next - this.#offset; offset <= to - this.#offset; offset += 1) {
+      const entry = this.#unstable[offset];
       if (entry === undefined) break;
       leftBytes -= sizeOf(entry);
       if (leftBytes < 0 && taken.length > 0) break;
@@ -107,7 +112,7 @@ export class RaftLog {
     return taken;
   }
 
-  /** A leader's own new entries, at the end. */
+  /** Appends entries that directly follow the last one. */
   append(entries: readonly Entry[]): void {
     for (const entry of entries) {
       assert(entry.index === this.lastIndex + 1, 'entries are contiguous');
@@ -116,9 +121,9 @@ export class RaftLog {
   }
 
   /**
-   * A leader's entries after `previous`. Returns the last index that now certainly matches the leader's log, or
-   * undefined when `previous` is not here. Deletes only from a true conflict on: an old append that was overtaken
-   * must not cut off what was acknowledged since (raft.md hazard 15).
+   * Accepts the leader's entries after `previous`. Returns the last index known to match the leader's log, or
+   * `undefined` if this log lacks `previous`. Truncates only at a real conflict, so that a delayed append cannot remove
+   * acknowledged entries (Raft hazard 15).
    */
   accept(previous: EntryId, entries: readonly Entry[], commitIndex: Index): Index | undefined {
     if (!this.has(previous)) return undefined;
@@ -129,23 +134,23 @@ export class RaftLog {
       this.#truncate(conflict.index);
       this.append(entries.slice(conflict.index - previous.index - 1));
     }
-    // Not past lastNew: what lies behind it was not verified against this leader.
+    // Entries after lastNew have not been verified against this leader, so they must not be committed.
     this.commitTo(Math.min(commitIndex, lastNew));
     return lastNew;
   }
 
-  /** The largest index up to `index` whose term is at most `term`, and its term: where two logs may meet. */
+  /** Finds the last entry up to `index` whose term is at most `term`. Two logs cannot match beyond that entry. */
   findConflictByTerm(index: Index, term: Term): EntryId {
     for (let at = index; at > 0; at -= 1) {
       const ours = this.termAt(at);
-      // Compacted away: everything there was committed, so it matches.
+      // Compacted entries are committed, so they match.
       if (ours === undefined) return { index: at, term: 0 };
       if (ours <= term) return { index: at, term: ours };
     }
     return { index: 0, term: 0 };
   }
 
-  /** Throws LogLostError when the log does not reach there. */
+  /** Throws LogLostError if `index` is beyond the end of the log. */
   commitTo(index: Index): void {
     if (index <= this.commitIndex) return;
     if (index > this.lastIndex) {
@@ -156,7 +161,7 @@ export class RaftLog {
     this.commitIndex = index;
   }
 
-  /** Everything becomes the snapshot: the log ends with it. */
+  /** Replaces the whole log with the snapshot. */
   restore(snapshot: Snapshot): void {
     this.commitIndex = snapshot.index;
     this.#offset = snapshot.index + 1;
@@ -185,18 +190,18 @@ export class RaftLog {
     return this.#isSnapshotInProgress ? undefined : this.#snapshot;
   }
 
-  /** A snapshot is not known to be on disk: nothing is applied, and this node does not campaign. */
+  /** Whether a snapshot is still being written. Meanwhile this node neither applies entries nor campaigns. */
   get hasUnstableSnapshot(): boolean {
     return this.#snapshot !== undefined;
   }
 
-  /** `unsaved()` and `unsavedSnapshot` were handed to the storage. */
+  /** Records that `unsaved()` and `unsavedSnapshot` were passed to the storage. */
   saving(): void {
     this.#inProgress = this.lastIndex + 1;
     this.#isSnapshotInProgress = this.#snapshot !== undefined;
   }
 
-  /** The storage has everything up to this entry on disk. A false friend of a former term is told by its term. */
+  /** Marks the log as stable up to this entry. A replaced entry is recognised by its term and ignored. */
   stableTo(id: EntryId): void {
     if (id.index < this.#offset || !this.has(id)) return;
     this.#unstable = this.#unstable.slice(id.index + 1 - this.#offset);
@@ -204,7 +209,7 @@ export class RaftLog {
     this.#inProgress = Math.max(this.#inProgress, this.#offset);
   }
 
-  /** The snapshot at `index` is on disk, and the state machine is what it says. */
+  /** Records that the snapshot at `index` is on disk and restored into the state machine. */
   snapshotStable(index: Index): void {
     if (this.#snapshot?.index === index) {
       this.#snapshot = undefined;
@@ -215,7 +220,7 @@ export class RaftLog {
     this.appliedIndex = appliedIndex;
   }
 
-  /** Committed entries not yet handed out, as far as may be applied now: at least one, if any. */
+  /** Returns the next committed entries to apply, within the size limit but at least one if any is available. */
   applicable(): readonly Entry[] {
     if (!this.hasApplicable) return [];
     return this.entries(this.applyingIndex + 1, this.#applicableTo, this.#maxApplyBytes - this.#applyingBytes);
@@ -225,7 +230,7 @@ export class RaftLog {
     return !this.#isApplyingPaused && this.#snapshot === undefined && this.applyingIndex < this.#applicableTo;
   }
 
-  /** `entries` were handed out. What is handed out and not applied stays below a limit. */
+  /** Records that `entries` were passed to the driver, and pauses further entries at the size limit. */
   applying(entries: readonly Entry[]): void {
     const index = entries.at(-1)?.index ?? this.applyingIndex;
     assert(index >= this.applyingIndex && index <= this.commitIndex, 'only committed entries are applied, in order');
@@ -234,7 +239,7 @@ export class RaftLog {
     this.#isApplyingPaused = this.#applyingBytes >= this.#maxApplyBytes || index < this.#applicableTo;
   }
 
-  /** Returns the bytes of what they proposed. */
+  /** Records that `entries` were applied, and returns their payload size in bytes. */
   applied(entries: readonly Entry[]): number {
     const index = entries.at(-1)?.index ?? this.appliedIndex;
     assert(index >= this.appliedIndex && index <= this.commitIndex, 'entries are applied in order');
@@ -245,9 +250,9 @@ export class RaftLog {
     return payloadSize(entries);
   }
 
-  /** At boot: what the state machine holds was committed, even if the commit index was not saved since (raft.md hazard 45). */
+  /** Sets the indexes at startup. Applied entries are committed even if the saved commit index lags (Raft hazard 45). */
   begin({ commitIndex, appliedIndex }: { readonly commitIndex: Index; readonly appliedIndex: Index }): void {
-    assert(appliedIndex >= this.appliedIndex, 'what was compacted away had been applied');
+    assert(appliedIndex >= this.appliedIndex, 'compacted entries are applied');
     this.commitTo(Math.max(commitIndex, appliedIndex));
     this.applyingIndex = appliedIndex;
     this.appliedIndex = appliedIndex;

@@ -1,13 +1,13 @@
 import type { Entry, Index, NodeId, Proposal, Snapshot, Term } from './types.js';
 
-/** Who speaks, to whom, and in which term (a pre-vote names the term it would start). 0: of no term, for a leader whoever it is. */
+/** The header of a message. A pre-vote carries the term it would start. Forwarded proposals and reads carry term 0. */
 export interface Envelope {
   readonly from: NodeId;
   readonly to: NodeId;
   readonly term: Term;
 }
 
-/** Would you vote for me in the next term? Changes nothing at the one asked (thesis 9.6). */
+/** Asks whether the recipient would grant a vote in the next term, without changing its state (thesis 9.6). */
 export type PreVote = { readonly type: 'preVote'; readonly lastIndex: Index; readonly lastTerm: Term };
 export type PreVoteReply = { readonly type: 'preVoteReply'; readonly granted: boolean };
 /** Candidates ask for votes (Raft 5.2); voters compare logs before they grant one (5.4.1). */
@@ -15,7 +15,7 @@ export type Vote = {
   readonly type: 'vote';
   readonly lastIndex: Index;
   readonly lastTerm: Term;
-  /** The leader asked for this election itself (thesis 3.10): hearing it is no reason to refuse. */
+  /** The leader requested this election (thesis 3.10), so a recent heartbeat is no reason to reject the vote. */
   readonly isTransfer: boolean;
 };
 export type VoteReply = { readonly type: 'voteReply'; readonly granted: boolean };
@@ -31,34 +31,34 @@ export type Append = {
 
 export type AppendReply = {
   readonly type: 'appendReply';
-  /** Accepted: the last index known to match, on the follower's disk. Rejected: the previousIndex that was refused. */
+  /** If accepted, the last matching index on the follower's disk. If rejected, the append's previousIndex. */
   readonly index: Index;
   readonly rejected: boolean;
-  /** Rejected: the largest index that may match, and its term at the follower. 0 otherwise. */
+  /** If rejected, the highest index that may match and its term on the follower. Otherwise 0. */
   readonly hintIndex: Index;
   readonly hintTerm: Term;
 };
 
-/** The state in place of a log that the leader no longer has (Raft 7). */
+/** Replaces log entries that the leader has compacted (Raft 7). */
 export type InstallSnapshot = { readonly type: 'snapshot'; readonly snapshot: Snapshot };
 
 export type Heartbeat = {
   readonly type: 'heartbeat';
-  /** min(what this follower is known to hold, the leader's commit index): never past what was verified. */
+  /** The leader's commit index, capped at the follower's match index. */
   readonly commitIndex: Index;
-  /** Position of the last read that this round can confirm; 0: none waits. */
+  /** The position of the last read that this round can confirm, or 0 if no read is pending. */
   readonly readRound: number;
 };
 export type HeartbeatReply = { readonly type: 'heartbeatReply'; readonly readRound: number };
 
-/** A follower passes on what was proposed to it. Of no term. */
+/** Proposals that a follower forwards to the leader, with term 0. */
 export type Propose = { readonly type: 'propose'; readonly entries: readonly Proposal[] };
-/** A follower asks for a read index (Raft 8); `context` is its own name for the read. Of no term. */
+/** A follower's request for a read index (Raft 8), with term 0. `context` identifies the read on the follower. */
 export type ReadIndex = { readonly type: 'readIndex'; readonly context: number };
 export type ReadIndexReply = { readonly type: 'readIndexReply'; readonly context: number; readonly index: Index };
-/** A follower passes on that `transferee` should lead (thesis 3.10). */
+/** A transfer request that a follower forwards to the leader (thesis 3.10). */
 export type TransferLeader = { readonly type: 'transferLeader'; readonly transferee: NodeId };
-/** The leader to its successor: campaign now (thesis 3.10). */
+/** Makes the target of a leadership transfer campaign immediately (thesis 3.10). */
 export type TimeoutNow = { readonly type: 'timeoutNow' };
 
 export type Body =
@@ -81,7 +81,7 @@ export type Message = Envelope & Body;
 /** A message of one type, envelope included. */
 export type MessageOf<Type extends Body['type']> = Envelope & Extract<Body, { type: Type }>;
 
-/** What may be a promise about the disk, or a reply: only a member's counts. */
+/** Whether the message is a reply. Replies are accepted only from members. */
 export function isReply({ type }: Pick<Message, 'type'>): boolean {
   return type === 'appendReply' || type === 'voteReply' || type === 'preVoteReply' || type === 'heartbeatReply' || type === 'readIndexReply';
 }

@@ -1,28 +1,35 @@
 import { assert } from '../base/assert.js';
 import type { Index } from './types.js';
 
+export interface InflightLimits {
+  /** Maximum appends in flight to one follower. */
+  readonly messages: number;
+  /** Maximum payload in flight, or 0 for no limit. One append may cross it, so that a large entry is never stuck. */
+  readonly bytes: number;
+}
+
 /**
- * What the leader believes of one follower's log.
+ * The leader's view of one follower's log, in one of three states.
+ * - `probe`: the end of the follower's log is unknown, so the leader sends one append per heartbeat.
+ * - `replicate`: appends are pipelined, and `next` advances optimistically.
+ * - `snapshot`: the follower needs compacted entries, so appends wait until the snapshot is delivered.
  *
- * probe: its end is unknown; one append per heartbeat. replicate: appends are pipelined, `next` runs ahead.
- * snapshot: it needs what the log no longer has; nothing is appended until the snapshot is there.
- * Invariant: 0 <= match < next. [next, last] is unsent, (match, next) is under way, [1, match] is on its disk.
+ * Invariant: 0 <= match < next. [1, match] is on the follower's disk, (match, next) is in flight, the rest is unsent.
  */
 export class Progress {
   match: Index = 0;
   next: Index;
   state: 'probe' | 'replicate' | 'snapshot' = 'probe';
-  /** Gets the log and has no vote. */
   isLearner: boolean;
-  /** It answered since the last quorum check. */
+  /** The follower has replied since the last quorum check. */
   isActive = false;
-  /** It had answered by the last quorum check. */
+  /** The value of `isActive` at the last quorum check. */
   #wasActive = false;
-  /** probe: an append is out. replicate: the pipeline is full. Until an answer or a heartbeat answer comes. */
+  /** A probe is in flight or the pipeline is full. An append reply or a heartbeat reply clears the flag. */
   isFlowPaused = false;
-  /** snapshot: index of the one that was sent. 0 otherwise. */
+  /** The index of the snapshot in flight, or 0 if there is none. */
   pendingSnapshot: Index = 0;
-  /** The highest commit index that was sent to it. */
+  /** The highest commit index sent to the follower. */
   sentCommit: Index = 0;
   #inflights: Inflights;
   readonly #limits: InflightLimits;
@@ -34,19 +41,19 @@ export class Progress {
     this.#inflights = new Inflights(limits);
   }
 
-  /** A quorum check begins anew to count who answers. */
+  /** Resets `isActive` after a quorum check. */
   startActivityRound(): void {
     this.#wasActive = this.isActive;
     this.isActive = false;
   }
 
-  /** It answered within the last one or two election timeouts: unlike `isActive` true also right after a check. */
+  /** The follower replied within the last one or two election timeouts. Unlike `isActive`, this survives a check. */
   get wasActiveLately(): boolean {
     return this.isActive || this.#wasActive;
   }
 
   becomeProbe(): void {
-    // A snapshot that is on its way may already be there: the probe begins behind it.
+    // The snapshot may already have arrived, so the probe starts after it.
     const pendingSnapshot = this.state === 'snapshot' ? this.pendingSnapshot : 0;
     this.#reset('probe');
     this.next = Math.max(this.match, pendingSnapshot) + 1;
@@ -78,7 +85,7 @@ export class Progress {
     return this.#inflights.count;
   }
 
-  /** An append with `count` entries of `bytes` in all went out; the pipeline does not wait for its answer. */
+  /** Records that an append with `count` entries and `bytes` of payload was sent. */
   sent({ count, bytes }: { readonly count: number; readonly bytes: number }): void {
     assert(this.state !== 'snapshot', 'nothing is appended while a snapshot is under way');
     if (this.state === 'probe') {
@@ -89,11 +96,11 @@ export class Progress {
       this.next += count;
       this.#inflights.add({ lastIndex: this.next - 1, bytes });
     }
-    // When full, an empty append is a probe of its own: the next one waits for an answer.
+    // With a full pipeline an empty append acts as a probe, so the next append waits for a reply.
     this.isFlowPaused = this.#inflights.isFull;
   }
 
-  /** It holds everything up to `index`. False when that is old news. */
+  /** Records that the follower has the log up to `index`. Returns false if the acknowledgement is stale. */
   acknowledged(index: Index): boolean {
     if (index <= this.match) return false;
     this.match = index;
@@ -103,12 +110,12 @@ export class Progress {
     return true;
   }
 
-  /** Frees what is under way up to `index`. */
+  /** Frees the in-flight appends up to `index`. */
   free(index: Index): void {
     this.#inflights.free(index);
   }
 
-  /** The append that followed `rejected` was refused. False when the refusal is stale and says nothing new. */
+  /** Moves `next` back after the append that followed index `rejected` failed. Returns false for a stale rejection. */
   refused(rejected: Index, hint: Index): boolean {
     if (this.state === 'replicate') {
       if (rejected <= this.match) return false;
@@ -122,7 +129,7 @@ export class Progress {
     return true;
   }
 
-  /** Telling it this commit index would let it apply more than what it was told before. */
+  /** Whether sending this commit index would let the follower apply more entries. */
   canBumpCommit(commitIndex: Index): boolean {
     return commitIndex > this.sentCommit && this.sentCommit < this.next - 1;
   }
@@ -153,18 +160,11 @@ interface Inflight {
   readonly bytes: number;
 }
 
-export interface InflightLimits {
-  /** Appends under way to one follower. */
-  readonly messages: number;
-  /** Bytes in them; one append may cross it, so that a large entry is not stuck for ever. 0: no limit. */
-  readonly bytes: number;
-}
-
-/** Appends under way to one follower: the last index and the size of each, oldest first. */
+/** The last index and size of each append in flight to one follower, oldest first. */
 export class Inflights {
   readonly #limits: InflightLimits;
   #list: Inflight[] = [];
-  /** Everything before it was freed. */
+  /** The index in #list of the oldest append that has not been freed. */
   #head = 0;
   #bytes = 0;
 
@@ -187,13 +187,13 @@ export class Inflights {
     this.#bytes += inflight.bytes;
   }
 
-  /** Frees what is under way up to `index`. */
+  /** Frees the appends up to `index`. */
   free(index: Index): void {
     for (let first = this.#list[this.#head]; first !== undefined && first.lastIndex <= index; first = this.#list[this.#head]) {
       this.#bytes -= first.bytes;
       this.#head += 1;
     }
-    // Half of the list is past: what that costs was paid by the frees that made it so.
+    // Compact the list only when half of it is freed, which keeps the amortized cost constant.
     if (this.#head * 2 < this.#list.length) return;
     this.#list = this.#list.slice(this.#head);
     this.#head = 0;

@@ -2,15 +2,14 @@ import type { Index, NodeId } from './types.js';
 
 export type VoteResult = 'won' | 'lost' | 'pending';
 
-/** Incoming and outgoing voters. The second is empty unless a change is under way (Raft 6): then both must agree. */
+/** The outgoing half is empty except in a joint configuration, where both halves must agree (Raft 6). */
 export type JointVoters = readonly [incoming: readonly NodeId[], outgoing: readonly NodeId[]];
 
-/** How many of `voterCount` make a majority. */
 export function majorityOf(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;
 }
 
-/** The largest index that a majority of the voters has acknowledged; whoever has not spoken counts as 0. Infinity when there are none. */
+/** The highest index acknowledged by a majority. A voter without a reply counts as 0. Infinity without voters. */
 export function committedIndex(voters: readonly NodeId[], acknowledged: (voter: NodeId) => Index | undefined): Index {
   if (voters.length === 0) return Number.POSITIVE_INFINITY;
   const indexes = voters.map((voter) => acknowledged(voter) ?? 0).sort((one, other) => other - one);
@@ -21,7 +20,7 @@ export function jointCommittedIndex([incoming, outgoing]: JointVoters, acknowled
   return Math.min(committedIndex(incoming, acknowledged), committedIndex(outgoing, acknowledged));
 }
 
-/** `vote` is undefined for a voter that has not answered. Votes are counted by voter, never by message. No voters: won. */
+/** Counts one vote per voter. `vote` returns `undefined` if the voter has not replied. An empty set of voters wins. */
 export function voteResult(voters: readonly NodeId[], vote: (voter: NodeId) => boolean | undefined): VoteResult {
   if (voters.length === 0) return 'won';
   let granted = 0;
@@ -43,7 +42,7 @@ export function jointVoteResult([incoming, outgoing]: JointVoters, vote: (voter:
   return one === 'lost' || other === 'lost' ? 'lost' : 'pending';
 }
 
-/** Everybody who votes in either half, ascending, each once. */
+/** The voters of both halves, ascending and without duplicates. */
 export function jointIds([incoming, outgoing]: JointVoters): readonly NodeId[] {
   return outgoing.length === 0 ? incoming : [...new Set([...incoming, ...outgoing])].sort((one, other) => one - other);
 }

@@ -1,52 +1,56 @@
 import { jointCommittedIndex, type JointVoters } from './quorum.js';
 import type { Index, NodeId } from './types.js';
 
-/** A confirmed read: whoever asked may read the state once `index` is applied. */
+/** A confirmed read. The caller may read the state once `index` is applied. */
 export interface ReadState {
-  /** The caller's own name for the read. */
+  /** The caller's identifier for the read. */
   readonly context: number;
   readonly index: Index;
 }
 
-/** A read and who asked for it: this node itself or a follower. */
-export interface AskedRead extends ReadState {
+/** A request for a read index, from this node or from a follower. */
+export interface ReadRequest {
   readonly from: NodeId;
+  readonly context: number;
 }
 
+/** A request with the commit index at which it will be answered. */
+export type PendingRead = ReadRequest & ReadState;
+
 /**
- * Reads that wait for proof of leadership (Raft 8, thesis 6.4). Each gets a position; heartbeats carry the last
- * position that waits, and an answer confirms every read up to it. Positions are the leader's own, so a late answer
- * can never confirm a read that came after its question (raft.md hazard 42).
+ * Reads that wait for confirmation of leadership (Raft 8, thesis 6.4). Each read has a position. A heartbeat carries
+ * the last pending position, and its reply confirms all reads up to there. The leader assigns the positions, so a late
+ * reply never confirms a read that arrived after the heartbeat was sent (Raft hazard 42).
  */
 export class ReadQueue {
-  #pending: AskedRead[] = [];
+  #pending: PendingRead[] = [];
   /** Position of #pending[0] is #confirmed + 1. */
   #confirmed = 0;
-  readonly #answered = new Map<NodeId, number>();
+  readonly #acknowledged = new Map<NodeId, number>();
 
   get size(): number {
     return this.#pending.length;
   }
 
-  /** Position of the last read that waits; 0 when none does. */
+  /** The position of the last pending read, or 0 if there is none. */
   get lastPosition(): number {
     return this.#pending.length === 0 ? 0 : this.#confirmed + this.#pending.length;
   }
 
-  add(read: AskedRead): void {
+  add(read: PendingRead): void {
     this.#pending.push(read);
   }
 
-  /** `voter` answered a heartbeat that carried `position`. */
+  /** Records that `voter` replied to a heartbeat that carried `position`. */
   acknowledge(voter: NodeId, position: number): void {
-    // A position that was never asked about confirms nothing.
-    const asked = Math.min(position, this.#confirmed + this.#pending.length);
-    this.#answered.set(voter, Math.max(this.#answered.get(voter) ?? 0, asked));
+    // A reply cannot confirm a position that has not been assigned yet.
+    const capped = Math.min(position, this.#confirmed + this.#pending.length);
+    this.#acknowledged.set(voter, Math.max(this.#acknowledged.get(voter) ?? 0, capped));
   }
 
   /** The reads that the voters have confirmed since this was last called. */
-  takeConfirmed(voters: JointVoters): readonly AskedRead[] {
-    const confirmed = jointCommittedIndex(voters, (id) => this.#answered.get(id));
+  takeConfirmed(voters: JointVoters): readonly PendingRead[] {
+    const confirmed = jointCommittedIndex(voters, (id) => this.#acknowledged.get(id));
     if (confirmed <= this.#confirmed || !Number.isFinite(confirmed)) return [];
     const done = this.#pending.splice(0, confirmed - this.#confirmed);
     this.#confirmed = confirmed;

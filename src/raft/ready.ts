@@ -3,67 +3,67 @@ import type { Message } from './message.js';
 import type { ReadState } from './read-queue.js';
 import type { Entry, EntryId, HardState, Index, NodeId, Role, Snapshot, Term } from './types.js';
 
-/** What may be forgotten in a crash. */
+/** Volatile state, which is not persisted. */
 export interface SoftState {
   readonly role: Role;
   readonly leaderId: NodeId | undefined;
 }
 
-/** Entries, hard state and snapshot for the disk, and what may be said only once they are there. */
+/** Data to persist, and the messages that must wait until it is on disk. */
 export interface AppendWork {
   readonly entries: readonly Entry[];
-  /** Undefined: as before. */
+  /** `undefined` if unchanged. */
   readonly hardState: HardState | undefined;
-  /** Takes the place of log and state; `entries` follow it. */
+  /** Replaces the log and the state. `entries` follow the snapshot. */
   readonly snapshot: Snapshot | undefined;
-  /** False: only the commit index changed; it may ride on a later write. */
+  /** False if only the commit index changed, which may be saved with a later write. */
   readonly mustSync: boolean;
-  /** Send AFTER the write is on disk; those to this node itself are stepped. */
+  /** Send these AFTER the write is on disk. Pass those addressed to this node to `step`. */
   readonly replies: readonly Message[];
   /** Hand back through `appended` AFTER the write is on disk. */
   readonly ack: AppendAck | undefined;
 }
 
-/** Attests that the log up to `last` was written by the leader of `term`, and the snapshot whoever leads. */
+/** Confirms a write. `last` is valid only in `term`, whereas the snapshot is valid in any term. */
 export interface AppendAck {
   readonly term: Term;
-  /** Undefined: no entries were on their way. */
+  /** `undefined` if there were no unstable entries. */
   readonly last: EntryId | undefined;
-  /** Was written, and the state machine now is what it says. */
+  /** The snapshot that was written and restored into the state machine. */
   readonly snapshot: Snapshot | undefined;
 }
 
 /** What the driver must do. Persist BEFORE send: only `messages` may go out at once. */
 export interface Ready {
-  /** Undefined: as before. */
+  /** `undefined` if unchanged. */
   readonly softState: SoftState | undefined;
-  /** To other nodes, at once. A leader's appends go out while its own disk still works (thesis 10.2.1). */
+  /** Send these immediately. A leader replicates in parallel with its own write (thesis 10.2.1). */
   readonly messages: readonly Message[];
   readonly append: AppendWork | undefined;
-  /** Committed and on this node's disk: apply in order, then call `applied`. */
+  /** Entries that are committed and stable. Apply them in order, then call `applied`. */
   readonly apply: readonly Entry[];
   readonly reads: readonly ReadState[];
 }
 
-/** What a proposal became: where it will be, if it stays. */
+/** The immediate outcome of a proposal. An accepted entry can still be replaced by a later leader. */
 export type Proposed =
   | { readonly type: 'accepted'; readonly firstIndex: Index; readonly term: Term }
-  /** Passed on; nobody will tell this node what becomes of it. */
+  /** Forwarded to the leader. This node will not learn the outcome. */
   | { readonly type: 'forwarded'; readonly to: NodeId }
   | { readonly type: 'refused'; readonly why: 'notLeader' | 'tooMuchUncommitted' | 'transferring' | 'notMember' };
 
-/** unknownPeer: a reply of somebody who is no member. proposalDropped: what a follower passed on was refused. */
+/** `unknownPeer` is a reply from a non-member. `proposalDropped` is a forwarded proposal that was refused. */
 export type Stepped = 'stepped' | 'unknownPeer' | 'proposalDropped';
 
-/** What a core shows of itself when it is asked for what there is to do. */
-export interface Shown {
+/** The part of a node's state from which a Ready is built. */
+export interface VisibleState {
   readonly term: Term;
   readonly hardState: HardState;
   readonly softState: SoftState;
   readonly log: RaftLog;
 }
 
-/** What a core wants done and was not yet asked for, and what it has already said of its own state. */
+/** Collects the effects for the next Ready, and remembers the hard and soft state that it last reported. */
 export class Outbox {
   #messages: Message[] = [];
   #replies: Message[] = [];
@@ -71,21 +71,21 @@ export class Outbox {
   #hardState: HardState;
   #softState: SoftState;
 
-  constructor({ hardState, softState }: Pick<Shown, 'hardState' | 'softState'>) {
+  constructor({ hardState, softState }: Pick<VisibleState, 'hardState' | 'softState'>) {
     this.#hardState = hardState;
     this.#softState = softState;
   }
 
-  /** `isPromise`: it speaks of what is on disk only once the next AppendWork is. Persist BEFORE send. */
-  add(message: Message, { isPromise }: { readonly isPromise: boolean }): void {
-    (isPromise ? this.#replies : this.#messages).push(message);
+  /** A message with `awaitsWrite` is held until the next AppendWork is on disk. Persist BEFORE send. */
+  add(message: Message, { awaitsWrite }: { readonly awaitsWrite: boolean }): void {
+    (awaitsWrite ? this.#replies : this.#messages).push(message);
   }
 
   addRead(read: ReadState): void {
     this.#reads.push(read);
   }
 
-  hasAny({ hardState, softState, log }: Shown): boolean {
+  hasAny({ hardState, softState, log }: VisibleState): boolean {
     return (
       this.#messages.length > 0 ||
       this.#replies.length > 0 ||
@@ -98,13 +98,13 @@ export class Outbox {
     );
   }
 
-  /** Everything, once. */
-  take(shown: Shown): Ready {
-    const { log, softState } = shown;
+  /** Builds a Ready and empties the outbox. */
+  take(state: VisibleState): Ready {
+    const { log, softState } = state;
     const isSame = isSameSoftState(softState, this.#softState);
     this.#softState = softState;
     const apply = log.applicable();
-    const append = this.#takeAppendWork(shown);
+    const append = this.#takeAppendWork(state);
     if (apply.length > 0) log.applying(apply);
     const ready: Ready = { softState: isSame ? undefined : softState, messages: this.#messages, append, apply, reads: this.#reads };
     this.#messages = [];
@@ -112,13 +112,13 @@ export class Outbox {
     return ready;
   }
 
-  #takeAppendWork({ term, hardState, log }: Shown): AppendWork | undefined {
+  #takeAppendWork({ term, hardState, log }: VisibleState): AppendWork | undefined {
     const entries = log.unsaved();
     const snapshot = log.unsavedSnapshot;
     const isSame = isSameHardState(hardState, this.#hardState);
     if (entries.length === 0 && isSame && snapshot === undefined && this.#replies.length === 0) return undefined;
     const isVote = hardState.term !== this.#hardState.term || hardState.votedFor !== this.#hardState.votedFor;
-    // Every write attests to the end of the log again: an ack of a former term may have been ignored meanwhile.
+    // Every write acknowledges the end of the log again, because an ack from an earlier term may have been ignored.
     const last = log.hasUnstable ? log.last : undefined;
     const ack: AppendAck | undefined = last === undefined && snapshot === undefined ? undefined : { term, last, snapshot };
     log.saving();

@@ -1,82 +1,83 @@
 import { assert, unreachable } from '../base/assert.js';
-import type { RaftCore } from './core.js';
 import { onVote, onVoteReply } from './election.js';
-import { onAppend, onHeartbeat, onSnapshot, onTimeoutNow } from './follower.js';
-import { onAppendReply, onHeartbeatReply, onReadIndexReply, propose, readIndex, transferLeader } from './leader.js';
+import { onAppend, onHeartbeat, onReadIndexReply, onSnapshot, onTimeoutNow } from './follower.js';
+import { onAppendReply, onHeartbeatReply, propose, readIndex, transferLeader } from './leader.js';
 import { isReply, type Message } from './message.js';
 import type { Stepped } from './ready.js';
+import type { RaftState } from './state.js';
 
-/** Takes in one message: the term rules first (Raft 5.1), which may answer or drop it; then what its type asks for. */
-export function step(core: RaftCore, message: Message): Stepped {
-  assert(message.to === core.id, 'a message for this node');
-  if (isReply(message) && !core.progress.has(message.from)) return 'unknownPeer';
-  core.options.trace?.({ name: 'Receive', message }, core);
-  // Of no term: for a leader, whoever it is.
-  if (message.type === 'propose') return propose(core, message.entries, message.from).type === 'refused' ? 'proposalDropped' : 'stepped';
-  if (message.type === 'readIndex') readIndex(core, message.context, message.from);
-  else if (obeysTerm(core, message)) dispatch(core, message);
+/** Applies the term rules (Raft 5.1), which may reject or drop the message, and then dispatches it by type. */
+export function step(raft: RaftState, message: Message): Stepped {
+  assert(message.to === raft.id, 'a message for this node');
+  if (isReply(message) && !raft.progress.has(message.from)) return 'unknownPeer';
+  raft.options.trace?.({ name: 'Receive', message }, raft);
+  // Forwarded proposals and reads carry no term, so the term rules do not apply.
+  if (message.type === 'propose') return propose(raft, message.entries, message.from).type === 'refused' ? 'proposalDropped' : 'stepped';
+  if (message.type === 'readIndex') readIndex(raft, message.context, message.from);
+  else if (checkTerm(raft, message)) dispatch(raft, message);
   return 'stepped';
 }
 
-type OfATerm = Exclude<Message, { type: 'propose' | 'readIndex' }>;
+type TermMessage = Exclude<Message, { type: 'propose' | 'readIndex' }>;
 
-/** Adopts a later term, answers a former one. True: the message is of this node's term now, or of no term to it. */
-function obeysTerm(core: RaftCore, message: OfATerm): boolean {
-  if (message.term > core.term) return adoptsTerm(core, message);
-  if (message.term === core.term) return true;
-  answerOldTerm(core, message);
+/** Adopts a higher term and rejects a lower one. Returns whether the message should be dispatched. */
+function checkTerm(raft: RaftState, message: TermMessage): boolean {
+  if (message.term > raft.term) return onHigherTerm(raft, message);
+  if (message.term === raft.term) return true;
+  onLowerTerm(raft, message);
   return false;
 }
 
-/** For a message of a later term. False: it is dropped. */
-function adoptsTerm(core: RaftCore, message: OfATerm): boolean {
+/** Returns false if the message must be dropped. */
+function onHigherTerm(raft: RaftState, message: TermMessage): boolean {
   if (message.type === 'vote' || message.type === 'preVote') {
-    const hearsLeader = core.options.checkQuorum && core.leaderId !== undefined && core.electionElapsed < core.options.electionTicks;
-    // Whoever hears a leader does not help to depose it (thesis 4.2.3), unless the leader itself wants it: this keeps a
-    // removed or cut-off node quiet.
-    if (hearsLeader && !(message.type === 'vote' && message.isTransfer)) return false;
+    const hasLiveLeader = raft.options.checkQuorum && raft.leaderId !== undefined && raft.electionElapsed < raft.options.electionTicks;
+    // A node with a live leader ignores vote requests (thesis 4.2.3), except in a leadership transfer. This keeps a
+    // removed or partitioned node from disrupting the group.
+    if (hasLiveLeader && !(message.type === 'vote' && message.isTransfer)) return false;
   }
-  if (message.type === 'preVote') return true; // Asks about a term that nobody has entered yet.
-  if (message.type === 'preVoteReply' && message.granted) return true; // Names the term we asked about.
+  if (message.type === 'preVote') return true; // A pre-vote names a term that has not started.
+  if (message.type === 'preVoteReply' && message.granted) return true; // A grant echoes the term we proposed.
   const isFromLeader = message.type === 'append' || message.type === 'heartbeat' || message.type === 'snapshot';
-  core.becomeFollower(message.term, isFromLeader ? message.from : undefined);
+  raft.becomeFollower(message.term, isFromLeader ? message.from : undefined);
   return true;
 }
 
-/** For a message of a former term. Whoever is not answered learns the term from somebody else. */
-function answerOldTerm(core: RaftCore, message: OfATerm): void {
-  const { checkQuorum, preVote } = core.options;
-  // A deposed leader, or we are stuck in a term of our own: our term makes it step down, and then we can rejoin.
+/** Replies only where liveness requires it. Other senders learn the current term from later messages. */
+function onLowerTerm(raft: RaftState, message: TermMessage): void {
+  const { checkQuorum, preVote } = raft.options;
+  // Either the sender is a deposed leader or this node is stuck in a higher term. The reply makes the sender step down,
+  // which lets this node rejoin.
   if ((checkQuorum || preVote) && (message.type === 'append' || message.type === 'heartbeat'))
-    return core.send(message.from, { type: 'appendReply', index: 0, rejected: false, hintIndex: 0, hintTerm: 0 });
-  // Unanswered, it could ask for ever (raft.md hazard 8).
-  if (message.type === 'preVote') core.send(message.from, { type: 'preVoteReply', granted: false });
+    return raft.send(message.from, { type: 'appendReply', index: 0, rejected: false, hintIndex: 0, hintTerm: 0 });
+  // Without a rejection the pre-candidate could retry forever (Raft hazard 8).
+  if (message.type === 'preVote') raft.send(message.from, { type: 'preVoteReply', granted: false });
 }
 
-function dispatch(core: RaftCore, message: OfATerm): void {
+function dispatch(raft: RaftState, message: TermMessage): void {
   switch (message.type) {
     case 'preVote':
     case 'vote':
-      return onVote(core, message);
+      return onVote(raft, message);
     case 'preVoteReply':
     case 'voteReply':
-      return onVoteReply(core, message);
+      return onVoteReply(raft, message);
     case 'append':
-      return onAppend(core, message);
+      return onAppend(raft, message);
     case 'heartbeat':
-      return onHeartbeat(core, message);
+      return onHeartbeat(raft, message);
     case 'snapshot':
-      return onSnapshot(core, message);
+      return onSnapshot(raft, message);
     case 'appendReply':
-      return onAppendReply(core, message);
+      return onAppendReply(raft, message);
     case 'heartbeatReply':
-      return onHeartbeatReply(core, message);
+      return onHeartbeatReply(raft, message);
     case 'readIndexReply':
-      return onReadIndexReply(core, message);
+      return onReadIndexReply(raft, message);
     case 'transferLeader':
-      return transferLeader(core, message.transferee);
+      return transferLeader(raft, message.transferee);
     case 'timeoutNow':
-      return onTimeoutNow(core);
+      return onTimeoutNow(raft);
     default:
       return unreachable(message);
   }

@@ -1,19 +1,19 @@
 /**
- * Raft's own words, from the paper. All are plain numbers; a codec or a storage checked them where they entered.
- * The core takes whatever is well-formed and from a member; what it cannot believe it ignores or refuses.
+ * The vocabulary of the Raft paper. Ids, terms and indexes are plain numbers, which a codec or the storage has
+ * validated. The core accepts well-formed messages from members and ignores or rejects implausible ones.
  */
 
 /** A member's id, at least 1. Never reused for another data directory. */
 export type NodeId = number;
-/** Logical time; starts at 0 (no election yet), grows by elections. */
+/** Raft's election counter, which is 0 before the first election. */
 export type Term = number;
-/** Place in the log; the first entry has 1. 0: before the first. */
+/** A position in the log. The first entry has index 1, and 0 is the position before it. */
 export type Index = number;
 
-/** normal: a command of the state machine. confChange: a change of the members (conf-change.ts), for Raft itself too. */
+/** A `normal` entry is a state machine command. A `confChange` entry is a membership change (conf-change.ts). */
 export type EntryType = 'normal' | 'confChange';
 
-/** What a leader is asked to append; it gives it its place and its term. */
+/** An entry before the leader has assigned its index and term. */
 export interface Proposal {
   readonly type: EntryType;
   readonly data: Uint8Array;
@@ -23,7 +23,7 @@ export interface Entry {
   readonly index: Index;
   readonly term: Term;
   readonly type: EntryType;
-  /** normal: a command; empty is the no-op that begins a term. confChange: see conf-change.ts; empty leaves a joint configuration. */
+  /** An empty `normal` entry is the no-op that starts a term. An empty `confChange` leaves a joint configuration. */
   readonly data: Uint8Array;
 }
 
@@ -33,7 +33,7 @@ export interface EntryId {
   readonly term: Term;
 }
 
-/** What must survive a restart besides the log (Raft, figure 2). `commitIndex` may lag: a quorum can rebuild it. */
+/** Persistent state besides the log (Raft, figure 2). `commitIndex` may lag, because a quorum can rebuild it. */
 export interface HardState {
   readonly term: Term;
   readonly votedFor: NodeId | undefined;
@@ -43,17 +43,17 @@ export interface HardState {
 export const INITIAL_HARD_STATE: HardState = { term: 0, votedFor: undefined, commitIndex: 0 };
 
 /**
- * Who the members are at one place in the log. Each list is ascending, without repeats. Joint while `votersOutgoing` is
- * not empty: then every decision needs a majority of both `voters` and `votersOutgoing` (Raft 6).
+ * The configuration at one log index. Each list is ascending and has no duplicates. The configuration is joint while
+ * `votersOutgoing` is not empty, and decisions then need a majority of both voter lists (Raft 6).
  */
 export interface ConfState {
   readonly voters: readonly NodeId[];
   readonly votersOutgoing: readonly NodeId[];
-  /** Get the log and have no vote. */
+  /** Members that receive the log but do not count towards a quorum. */
   readonly learners: readonly NodeId[];
   /** Outgoing voters that become learners when the joint configuration is left. */
   readonly learnersNext: readonly NodeId[];
-  /** Joint: the leader leaves it by itself as soon as it is applied. */
+  /** The leader leaves this joint configuration as soon as it is applied. */
   readonly autoLeave: boolean;
 }
 
@@ -68,7 +68,7 @@ export interface Snapshot extends EntryId {
 
 export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader';
 
-/** Bytes of an entry in a message, as protobuf encodes it: what limits on messages and queues count. */
+/** The protobuf size of an entry in bytes. The limits on messages and queues count this size. */
 export function sizeOf({ index, term, type, data }: Entry): number {
   const dataBytes = data.length === 0 ? 0 : 1 + varintBytes(data.length) + data.length;
   return 2 + varintBytes(index) + varintBytes(term) + (type === 'normal' ? 0 : 2) + dataBytes;
@@ -78,12 +78,12 @@ export function totalSize(entries: readonly Entry[]): number {
   return entries.reduce((sum, entry) => sum + sizeOf(entry), 0);
 }
 
-/** Bytes of what was proposed alone: what limits on the uncommitted and on what is under way count. A no-op has none. */
+/** The size of the entries' data in bytes, 0 for a no-op. The uncommitted and in-flight limits count this size. */
 export function payloadSize(entries: readonly { readonly data: Uint8Array }[]): number {
   return entries.reduce((sum, { data }) => sum + data.length, 0);
 }
 
-/** Bytes of a protobuf varint: seven bits each. */
+/** A protobuf varint holds seven bits per byte. */
 function varintBytes(value: number): number {
   let bytes = 1;
   for (let left = value; left >= 128; left = Math.floor(left / 128)) bytes += 1;

@@ -4,10 +4,10 @@ import type { Version } from '../model/version.js';
 import { versionFromWire, versionToWire } from './codec/model.js';
 import { ErrorDetail } from './gen/seqsvr/v1/common.js';
 
-/** Carries an ErrorDetail. Without it a status came from gRPC itself, which cannot say if the server acted. */
+/** Carries an ErrorDetail. A status without it came from gRPC itself, which cannot know whether the server acted. */
 const DETAIL_TRAILER = 'seqsvr-error-bin';
 
-/** The gRPC status of each of our codes, for callers in other languages who read nothing else. */
+/** The gRPC status for each error code, for clients that do not read the trailer. */
 const STATUS_OF: Readonly<Record<ErrorCode, status>> = {
   INVALID_ARGUMENT: status.INVALID_ARGUMENT,
   OUT_OF_RANGE: status.OUT_OF_RANGE,
@@ -24,7 +24,7 @@ const STATUS_OF: Readonly<Record<ErrorCode, status>> = {
   CLOSED: status.UNAVAILABLE,
 };
 
-/** What gRPC's own statuses mean to us when our trailer is absent. None of them is definite. */
+/** The error code for a gRPC status without our trailer. Such an error is never definite. */
 const CODE_OF: Readonly<Partial<Record<status, ErrorCode>>> = {
   [status.CANCELLED]: 'UNAVAILABLE',
   [status.DEADLINE_EXCEEDED]: 'TIMEOUT',
@@ -36,7 +36,10 @@ const CODE_OF: Readonly<Partial<Record<status, ErrorCode>>> = {
   [status.UNIMPLEMENTED]: 'PROTOCOL',
 };
 
-/** What an error may say on the wire, in UTF-16 units. It leaves twice, among headers, and clients take 16 KiB of those. */
+/**
+ * Maximum length of an error message, in UTF-16 units. The message is sent twice in the trailers, and clients accept
+ * only 16 KiB of them.
+ */
 const DETAILS_MAX = 1_000;
 
 export interface WireError {
@@ -45,7 +48,7 @@ export interface WireError {
   readonly metadata: Metadata;
 }
 
-/** What a handler sends for a thrown error. Anything that is not a SeqError is a bug: the caller learns only that. */
+/** Converts a thrown error to a status. Anything but a SeqError is a bug, and its details are not sent. */
 export function errorToWire(error: unknown, routingVersion?: Version): WireError {
   const metadata = new Metadata();
   if (!(error instanceof SeqError)) return { code: status.INTERNAL, details: 'internal error', metadata };
@@ -54,17 +57,20 @@ export function errorToWire(error: unknown, routingVersion?: Version): WireError
   return { code: STATUS_OF[error.code], details, metadata };
 }
 
-/** What a status can say of this text, which may quote a caller: a bounded part, and no half characters, for which grpc-js has no code and throws. */
+/**
+ * Makes text, which may quote caller input, safe for a status. Truncates it and replaces lone surrogates, on which
+ * grpc-js throws.
+ */
 export function detailsOf(text: string): string {
   return Buffer.from(text.length > DETAILS_MAX ? `${text.slice(0, DETAILS_MAX)}...` : text).toString();
 }
 
-/** Whether a server of ours said so; otherwise gRPC did, perhaps without a word from anybody. */
-export function isOfServer(error: ServiceError): boolean {
+/** Whether a seqsvr node sent this error. Otherwise gRPC produced it, possibly without reaching any server. */
+export function isFromServer(error: ServiceError): boolean {
   return (error.metadata?.get(DETAIL_TRAILER) ?? []).length > 0;
 }
 
-/** The SeqError in a failed call. A bare status is never definite, UNAVAILABLE included. */
+/** Converts the status of a failed call to a SeqError. A bare status is never definite, not even UNAVAILABLE. */
 export function errorFromWire(error: ServiceError, endpoint: string): SeqError {
   const [packed] = error.metadata?.get(DETAIL_TRAILER) ?? [];
   if (packed instanceof Buffer) {
@@ -79,12 +85,12 @@ export function errorFromWire(error: ServiceError, endpoint: string): SeqError {
   return new SeqError(code, `${endpoint}: ${what}`, { cause: error, endpoint, definite: false });
 }
 
-/** What grpc-js says of a connection that failed, without its frame. */
+/** Strips the boilerplate that grpc-js puts around a connection error. */
 function plainDetails(details: string): string {
   return details.replace(/^No connection established\. Last error: (?:Error: )?/, '').replace(/\.? *Resolution note: *$/, '');
 }
 
-/** grpc-js calls a connection that broke while writing INTERNAL: only ECONNRESET and ETIMEDOUT become UNAVAILABLE there. */
+/** grpc-js reports a failed write as INTERNAL. It maps only ECONNRESET and ETIMEDOUT to UNAVAILABLE. */
 function isBrokenConnection(error: ServiceError): boolean {
   return error.code === status.INTERNAL && error.details.includes('Received RST_STREAM');
 }
@@ -108,14 +114,14 @@ function misdirectionFrom(text: string | undefined): Misdirection | undefined {
 }
 
 export function errorFromDetail(detail: ErrorDetail): SeqError {
-  // A code of a newer version: refuse to guess what it means.
+  // An unknown code comes from a newer release. Do not guess its meaning.
   const known = Object.hasOwn(ERRORS, detail.code);
   return new SeqError(
     known ? (detail.code as ErrorCode) : 'PROTOCOL',
     known ? detail.message : `unknown error code '${detail.code}': ${detail.message}`,
     {
       definite: detail.definite,
-      // A StoreSvr of 0.1.0 has no field for it, and begins its message so.
+      // A 0.1.0 StoreSvr lacks this field and uses a message prefix instead.
       superseded: detail.superseded ?? (detail.code === 'NOT_OWNER' && detail.message.startsWith('superseded: ')),
       ...optional('retryAfterMs', detail.retryAfterMs === 0 ? undefined : detail.retryAfterMs),
       ...optional('redirect', detail.redirectAddress === '' ? undefined : { id: detail.redirectId, address: detail.redirectAddress }),

@@ -6,43 +6,46 @@ import { type Channel, type DialOptions, type DialSecurity, GrpcChannel } from '
 import { GrpcServer, type RpcServer, type ServeOptions, type ServerSecurity } from './server/server.js';
 
 /**
- * How calls and streams travel. All that talks to another process goes through one, and gRPC is the one in production; the simulator
- * brings a network of its own and runs everything above it as it is.
+ * Carries all calls and streams between processes. Production uses gRPC. The simulator supplies its own network and
+ * runs the code above it unchanged.
  */
-export interface Wire {
+export interface Transport {
   channel(options: DialOptions): Channel;
-  /** Binds and serves. Throws INVALID_ARGUMENT when the address cannot be had: in use, or not of this machine. */
+  /** Binds and serves. Throws INVALID_ARGUMENT if the address is in use or not local. */
   serve(options: ServeOptions): Promise<RpcServer>;
 }
 
-export const grpcWire: Wire = {
+export const grpcTransport: Transport = {
   channel: (options) => new GrpcChannel(options),
   serve: (options) => GrpcServer.start(options),
 };
 
-/** gRPC as a node speaks it: over TLS unless `dial` and `serve` are left out, and with an audit trail. */
-export function nodeWire(options: {
+/** The gRPC transport of a node, with an audit trail. It uses TLS unless `dial` and `serve` are omitted. */
+export function nodeTransport(options: {
   readonly dial?: DialSecurity | undefined;
   readonly serve?: ServerSecurity | undefined;
   readonly audit: Observer<AuditEvent>;
-}): Wire {
+}): Transport {
   const { dial, serve, audit } = options;
-  assert((dial === undefined) === (serve === undefined), 'a node speaks TLS on both sides or on none');
+  assert((dial === undefined) === (serve === undefined), 'a node uses TLS for both dialing and serving, or for neither');
   return {
     channel: (given) => new GrpcChannel({ ...given, security: dial }),
     serve: (given) => GrpcServer.start({ ...given, security: serve, audit }),
   };
 }
 
-/** The same wire for who has counted the callers behind its calls already. */
-export function countedWire(wire: Wire): Wire {
-  return { channel: (given) => wire.channel({ ...given, isCounted: true }), serve: (given) => wire.serve(given) };
+/** Marks all calls as exempt from quotas, for a gateway that has already charged its own callers. */
+export function withoutQuota(transport: Transport): Transport {
+  return { channel: (given) => transport.channel({ ...given, isCounted: true }), serve: (given) => transport.serve(given) };
 }
 
-/** gRPC for who only dials. `security`: undefined for plain connections; `request`: what all its calls belong to, for the audit trail. */
-export function dialWire(how: { readonly security?: DialSecurity | undefined; readonly request?: string | undefined }): Wire {
+/**
+ * A gRPC transport that cannot serve. `security` is `undefined` for plaintext. `request` is the request id that the
+ * audit trail records for every call.
+ */
+export function clientTransport(options: { readonly security?: DialSecurity | undefined; readonly request?: string | undefined }): Transport {
   return {
-    channel: (given) => new GrpcChannel({ ...given, ...how }),
-    serve: () => Promise.reject(new SeqError('CLOSED', 'who only dials serves nothing')),
+    channel: (given) => new GrpcChannel({ ...given, ...options }),
+    serve: () => Promise.reject(new SeqError('CLOSED', 'a client transport cannot serve')),
   };
 }

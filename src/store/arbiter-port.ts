@@ -9,32 +9,42 @@ export interface PlannedMove {
   readonly reason: string;
 }
 
-export interface WishOptions {
-  /** For the audit trail; '' is none. */
+export interface RequestOptions {
+  /** The text for the audit trail, or '' if the operator gave none. */
   readonly reason: string;
   readonly isDryRun: boolean;
 }
 
-/** What operators ask of the arbiter, a role of the leader. The composition root brings one; all of it throws a SeqError when this node does not lead. */
+/**
+ * Operator access to the arbiter, supplied by the daemon. `plan`, `move` and `rebalance` fail with a SeqError if this
+ * node is not the leader.
+ */
 export interface PlacementPort {
-  /** Why nothing is decided, in words; undefined: nothing holds it back. */
-  readonly heldBy: string | undefined;
-  /** What it would do now. */
+  /** Why decisions are blocked, or `undefined` if they are not. */
+  readonly blockedBy: string | undefined;
+  /** The moves that the arbiter would make now. */
   plan(): readonly PlannedMove[];
-  /** Plans these moves, or only says which; resolves after commit of the first part of the plan, and the arbiter sees to the rest. */
-  move(run: { readonly firstSection: number; readonly sectionCount: number }, to: AllocId, options: WishOptions): Promise<readonly PlannedMove[]>;
-  rebalance(options: WishOptions): Promise<readonly PlannedMove[]>;
-  /** Milliseconds until the lease of a run is surely over; 0: it is. */
+  /** Resolves once the first batch is committed; the arbiter continues with the rest. A dry run only lists the moves. */
+  move(
+    range: { readonly firstSection: number; readonly sectionCount: number },
+    to: AllocId,
+    options: RequestOptions,
+  ): Promise<readonly PlannedMove[]>;
+  rebalance(options: RequestOptions): Promise<readonly PlannedMove[]>;
+  /** Time until the incarnation's lease has certainly expired, or 0 if it has. */
   waitLeftMs(incarnation: Incarnation): number;
   callsPerSecond(incarnation: Incarnation): number;
 }
 
-/** What the arbiter, a role of the leader, has to say about renewals. The composition root brings one. */
+/** The arbiter's part in lease renewals, supplied by the daemon. */
 export interface LeaseAuthority {
-  /** May a renewal of this run be answered now? Asked again after each wait. */
+  /** Whether a renewal of this incarnation may be granted now. Check again after every await. */
   mayRenew(incarnation: Incarnation): boolean;
-  /** A renewal of this run is being answered, in this very turn. `loads`: its hottest sections, `unusedCount`: what is skipped if it is gone now, as it says. */
-  heard(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void;
-  /** Milliseconds since its last answered renewal under this leader; undefined when there was none. */
+  /**
+   * Records a renewal in the turn that sends the reply. The AllocSvr reports its hottest sections (`loads`) and how
+   * many numbers would be skipped if it failed now (`unusedCount`).
+   */
+  recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void;
+  /** Time since the last renewal that this leader granted, or `undefined` if there was none. */
   heardMsAgo(incarnation: Incarnation): number | undefined;
 }

@@ -1,16 +1,16 @@
 import type { RaftEvent } from '../raft/driver/ports.js';
 
-/** What a StoreSvr tells the world: the log, the metrics and the checkers read the same stream. */
+/** The events of a StoreSvr. The log, the metrics and the checkers all consume them. */
 export type StoreEvent =
   | RaftEvent
   | { readonly type: 'started'; readonly nodeUuid: string; readonly lastIndex: number; readonly appliedIndex: number }
   | { readonly type: 'peerUp'; readonly peerId: number; readonly lane: number }
   | { readonly type: 'peerDown'; readonly peerId: number; readonly lane: number; readonly why: string }
-  /** Its stream is full: messages are dropped until it reads again. */
+  /** The stream to the peer is full. Messages are dropped until the peer reads again. */
   | { readonly type: 'peerSlow'; readonly peerId: number; readonly lane: number }
-  // `count`: how often it happened since it was told last; at first once, then at most once a minute.
+  // Events with a `count` are emitted at once and then at most once a minute, with the occurrences since the last one.
   | { readonly type: 'peerDropped'; readonly peerId: number; readonly lane: number; readonly why: DropReason; readonly count: number }
-  /** `nodeId`: who it says it is; 0 when it did not say. */
+  /** `nodeId` is the id that the peer claims, or 0 if it sent none. */
   | { readonly type: 'peerRefused'; readonly nodeId: number; readonly reason: RefusalReason; readonly why: string; readonly count: number }
   | { readonly type: 'badMessage'; readonly peerId: number; readonly why: string; readonly count: number }
   | { readonly type: 'snapshotRefused'; readonly peerId: number; readonly why: string; readonly count: number }
@@ -31,58 +31,59 @@ export type StoreEvent =
       readonly attemptCount: number;
       readonly why: string;
     }
-  /** It came whole and as offered, and goes to Raft. */
+  /** A snapshot arrived complete, matched its offer and is passed to Raft. */
   | { readonly type: 'snapshotReceived'; readonly peerId: number; readonly index: number; readonly totalBytes: number }
-  /** The whole state went to an operator, as of `index`. `takenAtMs`: unix time. */
+  /** The state as of `index` was sent to an operator. `takenAtMs` is Unix time. */
   | { readonly type: 'backupSent'; readonly index: number; readonly totalBytes: number; readonly takenAtMs: number }
-  /** A member says that the cluster has removed this node. */
+  /** A member reports that the cluster has removed this node. */
   | { readonly type: 'removedFromCluster'; readonly by: number }
-  /** The file says something that was fixed at the founding, and otherwise. */
+  /** The config file differs from a committed setting. */
   | { readonly type: 'settingIgnored'; readonly setting: string; readonly committed: string; readonly configured: string }
   | { readonly type: 'initialised'; readonly clusterId: string; readonly sectionCount: number }
   | { readonly type: 'allocRegistered'; readonly allocId: string; readonly incarnation: string; readonly address: string }
   | { readonly type: 'memberKnown'; readonly nodeId: number; readonly nodeUuid: string; readonly peerAddress: string }
   | { readonly type: 'memberAdded'; readonly nodeId: number; readonly name: string; readonly nodeUuid: string }
   | { readonly type: 'memberPromoted'; readonly nodeId: number }
-  /** One joint change: `nodeId` votes and `oldId` leaves. */
+  /** In one joint change, `nodeId` becomes a voter and `oldId` leaves. */
   | { readonly type: 'memberReplacing'; readonly nodeId: number; readonly oldId: number }
   | { readonly type: 'memberRemoved'; readonly nodeId: number }
-  /** Another replica holds another state after the same entry, and it is not clear who is wrong: an alarm. */
+  /** Another replica has a different state at the same index, and it is unclear which is wrong. This raises an alarm. */
   | { readonly type: 'stateDiffers'; readonly from: number; readonly index: number }
-  /** From now on the cluster may write what this level brings; programs that do not know it are refused. */
+  /** The cluster may now write the formats of this cluster level. Programs that do not support it are rejected. */
   | { readonly type: 'levelRaised'; readonly level: number; readonly reason: string }
-  /** An operator keeps the level of the cluster where it is, or ends that. */
+  /** An operator held or released the cluster level. */
   | { readonly type: 'levelHeld' | 'levelReleased'; readonly reason: string }
   | { readonly type: 'allocDraining'; readonly allocId: string; readonly incarnation: string }
-  | { readonly type: 'sectionsAssigned'; readonly sectionCount: number; readonly reason: string; readonly version: string }
-  | { readonly type: 'movePlanned'; readonly sectionCount: number; readonly reason: string; readonly version: string }
+  // Only the node that proposed a decision knows its `cause`.
+  | { readonly type: 'sectionsAssigned'; readonly sectionCount: number; readonly reason: string; readonly version: string; readonly cause?: string }
+  | { readonly type: 'movePlanned'; readonly sectionCount: number; readonly reason: string; readonly version: string; readonly cause?: string }
   | { readonly type: 'sectionsReleased'; readonly allocId: string; readonly releasedCount: number; readonly refusedCount: number }
   | { readonly type: 'commandRefused'; readonly command: string; readonly code: string; readonly why: string };
 
-/** Why a peer, or a stream of it, was not believed. */
+/** Why a peer or one of its streams was rejected. */
 export type RefusalReason =
-  /** Of another cluster. */
+  /** The peer belongs to another cluster. */
   | 'otherCluster'
-  /** It looks for another node, or for another data directory of this one. */
+  /** The peer expects another node, or another data directory of this node. */
   | 'otherNode'
-  /** The cluster knows another data directory for its id: it was wiped or replaced. */
+  /** The peer's id is registered with another data directory, so its own was wiped or replaced. */
   | 'wrongUuid'
-  /** Its certificate is another store's. */
+  /** The peer presented another store's certificate. */
   | 'otherName'
-  /** No member. */
+  /** The peer is not a member. */
   | 'unknownMember'
-  /** The cluster has removed it; it was told so. */
+  /** The peer was removed from the cluster and has been notified. */
   | 'removed'
-  /** Its program does not know the level of the cluster. */
+  /** The peer does not support the cluster level. */
   | 'oldProgram'
-  /** No version of the peer protocol that both speak. */
+  /** The two nodes share no version of the peer protocol. */
   | 'wireVersion'
-  /** Bytes that are no frame, or a frame that has no business there. */
+  /** The peer sent a malformed or unexpected frame. */
   | 'badFrame'
-  /** It did not say who it is in time. */
+  /** The peer sent no hello in time. */
   | 'silent'
-  /** As many streams or strangers as this node takes are here already. */
+  /** The limit on streams or unknown peers is reached. */
   | 'tooMany';
 
-/** Why a message was not sent: no connection, too much waits, larger than any frame, or an id that nobody has. */
+/** Why a message was dropped: no connection, a full queue, too large for a frame, or an unknown recipient. */
 export type DropReason = 'down' | 'full' | 'tooLarge' | 'unknownPeer';

@@ -9,17 +9,64 @@ import type { Refusal, Result } from './state/state-machine.js';
 import type { MemberEntry, StoreState } from './state/state.js';
 import { refusalError } from './state/result.js';
 
-/** A learner this many entries behind is as good as a voter: what is left travels with the next appends. */
-export const PROMOTE_LAG_MAX = 100;
-/** What a caller is told to wait, in ms: about a change, and about the way of a learner that still catches up. */
+/** A learner may be promoted if it lags by at most this many entries. The next appends carry the rest. */
+const PROMOTE_LAG_MAX = 100;
+/** The retry hints for a change in progress and for a learner that is catching up. */
 const CHANGE_RETRY_AFTER_MS = 200;
 const LEARNER_RETRY_AFTER_MS = 1_000;
 
-/** The node whose group it is. */
+/** Operator access to the membership. Every method but `list` may reject with a SeqError. */
+export interface MembershipAdmin {
+  /** The members as applied here, in id order. The leader includes their replication progress. */
+  list(): readonly MemberView[];
+  add(member: NewMember): Promise<void>;
+  promote(name: string): Promise<void>;
+  remove(name: string): Promise<void>;
+  update(name: string, to: { readonly peerAddress?: string; readonly address?: string }): Promise<void>;
+}
+
+/** A `learner` receives the log but has no vote. A `leaving` member is an outgoing voter of a joint configuration. */
+export type MemberRole = 'voter' | 'learner' | 'leaving';
+
+export interface MemberView {
+  readonly id: number;
+  readonly name: string;
+  /** '' while the member's data directory is unknown. */
+  readonly nodeUuid: string;
+  /** `host:port` that other StoreSvrs dial. */
+  readonly peerAddress: string;
+  /** `host:port` of its store API. */
+  readonly address: string;
+  readonly role: MemberRole;
+  readonly isLeader: boolean;
+  /** Whether the member replied within the last election timeout. Only the leader knows this. */
+  readonly isActive: boolean;
+  /** The last index that the leader knows the member to have, or 0 if unknown. */
+  readonly matchIndex: number;
+  /** How many entries the member is behind the leader. `undefined` on other nodes or if unknown. */
+  readonly lag: number | undefined;
+  /** The learner is promoted automatically once it has caught up. */
+  readonly wantsVote: boolean;
+  /** The member that leaves when this one becomes a voter. */
+  readonly replacesId: number | undefined;
+}
+
+export interface NewMember {
+  readonly id: number;
+  readonly name: string;
+  readonly nodeUuid: string;
+  readonly peerAddress: string;
+  readonly address: string;
+  /** The member stays a learner until an operator promotes it. */
+  readonly isLearner: boolean;
+  readonly replacesId: number | undefined;
+}
+
+/** What GroupAdmin needs from its node. */
 export interface GroupPort {
   readonly state: StoreState;
   readonly raft: RaftCore;
-  /** Throws NOT_LEADER, with where to go, unless this node leads. */
+  /** Throws NOT_LEADER with a redirect unless this node is the leader. */
   requireLeading(): void;
   readonly isLeading: boolean;
   changeMembers(change: ConfChange): Promise<{ readonly result: Result }>;
@@ -27,13 +74,13 @@ export interface GroupPort {
 }
 
 /**
- * Changes the members, as an operator asks or as a learner catches up. One change at a time; who comes begins as a
- * learner, so that a group never counts on somebody who has nothing yet (raft.md hazard 28).
+ * Changes the membership, one change at a time, on an operator's request or when a learner catches up. New members
+ * start as learners, so a quorum never depends on an empty node (Raft hazard 28).
  */
 export class GroupAdmin implements MembershipAdmin {
   readonly #port: GroupPort;
   readonly #onFatal: (error: unknown) => void;
-  /** Learners that are to vote: the commit index when each was first looked at. It must have come that far once. */
+  /** The index that each learner must reach to be promoted: the commit index when it was first checked. */
   readonly #goals = new Map<NodeId, number>();
   #isPromoting = false;
 
@@ -51,7 +98,7 @@ export class GroupAdmin implements MembershipAdmin {
   }
 
   async promote(name: string): Promise<void> {
-    const member = this.#memberCalled(name);
+    const member = this.#memberNamed(name);
     const { role, lag, isActive } = this.#viewOf(member);
     if (role !== 'learner') throw new SeqError('INVALID_ARGUMENT', `${name} is a ${role}: only a learner is promoted`);
     if (!isActive || lag === undefined || lag > PROMOTE_LAG_MAX) {
@@ -62,20 +109,23 @@ export class GroupAdmin implements MembershipAdmin {
   }
 
   async remove(name: string): Promise<void> {
-    const { id } = this.#memberCalled(name);
+    const { id } = this.#memberNamed(name);
     this.#requireNoJoint();
     this.#requireQuorumWithout(id, name);
     await this.#change({ type: 'remove', id });
   }
 
   async update(name: string, to: { readonly peerAddress?: string; readonly address?: string }): Promise<void> {
-    const { id, nodeUuid, peerAddress, address } = this.#memberCalled(name);
+    const { id, nodeUuid, peerAddress, address } = this.#memberNamed(name);
     const { result } = await this.#port.propose({ type: 'member', id, name, nodeUuid, peerAddress, address, ...to });
     throwRefusal(result);
   }
 
-  /** For a leader, again and again: promotes one learner that wants to vote and has caught up. What fails is due again next time. */
-  tend(): void {
+  /**
+   * Promotes one learner that wants a vote and has caught up. The leader calls this periodically, which also retries
+   * failures.
+   */
+  reconcile(): void {
     const { raft, state, isLeading } = this.#port;
     if (!isLeading || this.#isPromoting || raft.confState.votersOutgoing.length > 0) return;
     const ready = state.members.find((member) => this.#hasCaughtUp(member));
@@ -90,7 +140,7 @@ export class GroupAdmin implements MembershipAdmin {
     );
   }
 
-  /** It must have come to where the leader was when it was first looked at, and be close now. */
+  /** Whether the learner has reached its goal index and is close to the leader now. */
   #hasCaughtUp({ id, wantsVote }: MemberEntry): boolean {
     const { raft } = this.#port;
     if (!wantsVote || !raft.confState.learners.includes(id)) {
@@ -105,7 +155,7 @@ export class GroupAdmin implements MembershipAdmin {
 
   async #promote({ id, replacesId }: MemberEntry): Promise<void> {
     const replaced = replacesId === undefined ? undefined : this.#port.state.member(replacesId);
-    // Whom it was to replace may be gone meanwhile.
+    // The member to replace may have been removed in the meantime.
     await this.#change(replaced === undefined ? { type: 'promote', id } : { type: 'replace', id, oldId: replaced.id });
   }
 
@@ -113,7 +163,7 @@ export class GroupAdmin implements MembershipAdmin {
     const { state } = this.#port;
     this.#port.requireLeading();
     this.#requireNoJoint();
-    // Asked now for a clear answer; it is asked again where it counts, when the entry is applied.
+    // This check gives an early, clear error. The binding one happens when the entry is applied.
     throwRefusal(refuseMembershipChange(state, change) ?? { type: 'done' });
     const { result } = await this.#port.changeMembers(confChangeOf(change));
     throwRefusal(result);
@@ -126,7 +176,7 @@ export class GroupAdmin implements MembershipAdmin {
     throw new SeqError('UNAVAILABLE', why, { definite: true, retryAfterMs: CHANGE_RETRY_AFTER_MS });
   }
 
-  /** Whoever stays must be able to decide, or nobody could ever add another one. */
+  /** The remaining voters must have a quorum, or no member could ever be added again. */
   #requireQuorumWithout(id: NodeId, name: string): void {
     const { raft } = this.#port;
     if (!raft.confState.voters.includes(id)) return;
@@ -138,8 +188,8 @@ export class GroupAdmin implements MembershipAdmin {
     throw new SeqError('WOULD_LOSE_QUORUM', `without ${name} there are ${rest.length} voters, of which ${needed} must answer, and ${active} do`);
   }
 
-  /** Of two with one name, the one that is not on its way in. Throws INVALID_ARGUMENT, or NOT_LEADER first. */
-  #memberCalled(name: string): MemberEntry {
+  /** Finds a member by name, preferring it to a replacement of the same name. Throws NOT_LEADER or INVALID_ARGUMENT. */
+  #memberNamed(name: string): MemberEntry {
     this.#port.requireLeading();
     const { members } = this.#port.state;
     const called = members.filter((member) => member.name === name);
@@ -177,51 +227,4 @@ function roleOf({ confState }: RaftCore, id: NodeId): MemberRole {
 
 function throwRefusal(result: Result | Refusal): void {
   if (result.type === 'refused') throw refusalError(result);
-}
-
-/** Membership as operators see and change it; on a StoreNode. Every method but `list` rejects with a SeqError. */
-export interface MembershipAdmin {
-  /** As applied on this node, by id; on the leader with how far each member is. */
-  list(): readonly MemberView[];
-  add(member: NewMember): Promise<void>;
-  promote(name: string): Promise<void>;
-  remove(name: string): Promise<void>;
-  update(name: string, to: { readonly peerAddress?: string; readonly address?: string }): Promise<void>;
-}
-
-/** voter; learner: gets the log and has no vote; leaving: an outgoing voter of a joint configuration. */
-export type MemberRole = 'voter' | 'learner' | 'leaving';
-
-export interface MemberView {
-  readonly id: number;
-  readonly name: string;
-  /** '' while its data directory was not heard of. */
-  readonly nodeUuid: string;
-  /** `host:port` that other StoreSvrs dial. */
-  readonly peerAddress: string;
-  /** `host:port` of its store API. */
-  readonly address: string;
-  readonly role: MemberRole;
-  readonly isLeader: boolean;
-  /** On the leader: it answered within the last election timeout. */
-  readonly isActive: boolean;
-  /** On the leader: the last index it is known to hold; 0: unknown. */
-  readonly matchIndex: number;
-  /** On the leader: entries it is behind the last one. Undefined: unknown. */
-  readonly lag: number | undefined;
-  /** A learner that becomes a voter by itself once it has caught up. */
-  readonly wantsVote: boolean;
-  /** The member that leaves when this one becomes a voter. */
-  readonly replacesId: number | undefined;
-}
-
-export interface NewMember {
-  readonly id: number;
-  readonly name: string;
-  readonly nodeUuid: string;
-  readonly peerAddress: string;
-  readonly address: string;
-  /** It stays a learner until it is promoted by hand. */
-  readonly isLearner: boolean;
-  readonly replacesId: number | undefined;
 }

@@ -6,15 +6,15 @@ import type { UnderWay } from '../base/under-way.js';
 import { NEWEST_LEVEL } from '../model/cluster-level.js';
 import { sectionCountOf } from '../model/geometry.js';
 import type { LeaseTerms } from '../model/lease.js';
-import { showVersion, type Version } from '../model/version.js';
+import { isSame, showVersion, type Version } from '../model/version.js';
 import type { ConfChange } from '../raft/conf-change.js';
 import { type Applied, RaftDriver } from '../raft/driver/driver.js';
 import type { RaftEvent } from '../raft/driver/ports.js';
 import { mostCaughtUp } from '../raft/leader.js';
 import { LogLostError } from '../raft/log.js';
 import type { NodeId } from '../raft/types.js';
-import type { Wire } from '../rpc/transport.js';
-import { type Bootstrap, checkMembers, type ConfiguredMember, Founding } from './bootstrap.js';
+import type { Transport } from '../rpc/transport.js';
+import { type Bootstrap, checkMembers, type ConfiguredMember, Bootstrapper } from './bootstrap.js';
 import { LevelKeeper, type LevelNotes, type LevelNotesFile, type LevelPeer } from './cluster-level.js';
 import type { StoreEvent } from './events.js';
 import { GroupAdmin, type MembershipAdmin } from './membership.js';
@@ -29,19 +29,19 @@ import type { MembershipChange } from './state/membership-change.js';
 import { type AppliedEntry, Replica } from './state/replica.js';
 import type { Result } from './state/state-machine.js';
 import type { StoreState } from './state/state.js';
-import { type Identity, isJoiner } from './storage/data-dir.js';
-import { DamageError } from './storage/errors.js';
-import type { Opened } from './storage/raft-storage.js';
+import { type Identity, isJoiningMember } from './storage/data-dir.js';
+import { CorruptionError } from './storage/errors.js';
+import type { OpenedStorage } from './storage/raft-storage.js';
 
-/** How often the leader looks after its members, and every node tells the hash of its state, in ms. */
+/** How often the leader reconciles the membership and every node sends its state hash. */
 const MEMBER_CHECK_EVERY_MS = 1_000;
-/** The hash of a state that has not changed is told again after so many ms: a link may have been down. */
-const CHECKPOINT_AGAIN_MS = 10_000;
-/** How often a transfer of leadership looks whether it is done, in ms; after so many election timeouts it was given up. */
-const TRANSFER_LOOK_EVERY_MS = 20;
+/** How often an unchanged state hash is sent again, in case a stream was down. */
+const CHECKPOINT_RESEND_MS = 10_000;
+/** How often a leadership transfer is polled, and after how many election timeouts it fails. */
+const TRANSFER_POLL_MS = 20;
 const TRANSFER_ELECTIONS_MAX = 4;
 
-/** Raft's limits; each says what happens at it in raft/core.ts. */
+/** raft/options.ts describes what happens at each limit. */
 const RAFT_LIMITS = {
   maxAppendBytes: 1024 * 1024,
   maxInflightMessages: 256,
@@ -56,42 +56,42 @@ export interface StoreNodeOptions {
   /** `host:port` that others dial to reach the store API, and the peer listener. */
   readonly advertise: string;
   readonly peerAdvertise: string;
-  /** The founders, or for one who joins the members that it knows of. */
+  /** The initial members or, for a joining node, the members that it knows. */
   readonly members: readonly ConfiguredMember[];
   /** Applied entries that stay in the log. */
   readonly keepLogEntries: number;
-  /** The newest level of a cluster that this program knows. Default: NEWEST_LEVEL. Tests stand in for older programs with it. */
+  /** The highest supported cluster level, NEWEST_LEVEL by default. Tests lower it to imitate older programs. */
   readonly knownLevel?: number | undefined;
-  /** What this store remembers of the cluster's level, and where. */
+  /** This store's saved notes on the cluster level, and their file. */
   readonly levelNotes: { readonly file: LevelNotesFile; readonly notes: LevelNotes };
   readonly bootstrap: Bootstrap;
-  /** As `Founding` has it. */
+  /** The lease terms that the config file sets explicitly. */
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
   readonly heartbeatMs: number;
   /** Shortest election timeout, in ms; the longest is twice as long. */
   readonly electionMinMs: number;
-  readonly opened: Opened;
+  readonly opened: OpenedStorage;
   readonly clock: Clock;
-  /** How calls travel. Default: gRPC. */
-  readonly wire?: Wire | undefined;
+  /** Defaults to gRPC. */
+  readonly wire?: Transport | undefined;
   readonly random: Random;
   readonly observe: Observer<StoreEvent>;
-  /** Hears a broken invariant, a storage error, or damage: then the data is not to be believed any more. */
+  /** Called on a broken invariant, a storage error or corruption. The data can no longer be trusted. */
   readonly onFatal: (error: unknown) => void;
-  /** The cluster has removed this node: it stops. */
+  /** Called when the cluster has removed this node, which must then stop. */
   readonly onRemoved: () => void;
 }
 
-/** What a StoreSvr tells the roles that live on it. */
+/** Notifications for the roles that a StoreSvr hosts. */
 export interface StoreNodeListener {
-  /** This node leads, and has applied an entry of its own term. */
+  /** This node is the leader and has applied an entry of its own term. */
   onLead(): void;
   onFollow(): void;
   /** The applied state has a new routing version. */
   onVersion(): void;
 }
 
-/** One StoreSvr without its network services: Raft, the replicated state, and the way to both. */
+/** A StoreSvr without its network services: Raft, the replicated state and access to both. */
 export class StoreNode {
   readonly identity: Identity;
   readonly transport: PeerTransport;
@@ -100,15 +100,16 @@ export class StoreNode {
   readonly #options: StoreNodeOptions;
   readonly #replica: Replica;
   readonly #driver: RaftDriver<Result>;
-  readonly #founding: Founding;
+  readonly #bootstrapper: Bootstrapper;
   readonly #group: GroupAdmin;
   readonly #divergence = new Divergence();
   readonly #growth = new GrowthMeter();
   readonly #listeners = new Set<StoreNodeListener>();
+  /** The decision that this node proposed last. The arbiter has at most one pending. */
+  #lastDecision: { readonly arbiterTerm: number; readonly basedOn: Version; readonly cause: string | undefined } | undefined;
   #isRemoved = false;
-  #isDivergenceTold = false;
-  /** The last checkpoint that was told. */
-  #told = { index: 0, atMs: 0 };
+  #isDivergenceReported = false;
+  #lastCheckpointSent = { index: 0, atMs: 0 };
   #cancelMemberCheck: () => void = () => undefined;
 
   constructor(options: StoreNodeOptions) {
@@ -130,10 +131,10 @@ export class StoreNode {
       machine: this.#replica,
       clock,
       observe: (event) => this.#onRaft(event),
-      // A leader that knows more of this disk than the disk itself: it was lost, or is an old copy (DESIGN 3.6).
-      onFatal: (error) => this.#fail(error instanceof LogLostError ? new DamageError(error.message, { cause: error }) : error),
+      // The leader saw entries acknowledged that this disk lacks, so it lost data or is an old copy (Raft hazard 29).
+      onFatal: (error) => this.#fail(error instanceof LogLostError ? new CorruptionError(error.message, { cause: error }) : error),
     });
-    this.#founding = new Founding({
+    this.#bootstrapper = new Bootstrapper({
       identity,
       members: options.members,
       bootstrap: options.bootstrap,
@@ -141,8 +142,8 @@ export class StoreNode {
       electionMaxMs: options.electionMinMs * 2,
       clock,
       state: () => this.state,
-      heardOf: (id) => this.#heardOf(id),
-      knownLevelOf: (id) => (id === identity.nodeId ? this.#knownLevel : (this.transport.heardOf(id)?.knownLevel ?? 0)),
+      identityOf: (id) => this.#identityOf(id),
+      knownLevelOf: (id) => (id === identity.nodeId ? this.#knownLevel : (this.transport.identityOf(id)?.knownLevel ?? 0)),
       confState: () => this.#driver.core.confState,
       propose: (command) => this.propose(command),
       observe,
@@ -154,14 +155,14 @@ export class StoreNode {
   }
 
   start(): void {
-    this.#founding.check();
+    this.#bootstrapper.check();
     this.transport.start();
     this.#driver.start();
     this.#cancelMemberCheck = every(this.#options.clock, MEMBER_CHECK_EVERY_MS, () => {
-      this.#tendMembers();
-      this.#tellCheckpoint();
-      this.#tendLevel();
-      this.#growth.look(this.state.sections, this.#options.clock.nowMs());
+      this.#reconcileMembers();
+      this.#sendCheckpoint();
+      this.#reconcileLevel();
+      this.#growth.sample(this.state.sections, this.#options.clock.nowMs());
     });
   }
 
@@ -177,7 +178,7 @@ export class StoreNode {
     this.#listeners.add(listener);
   }
 
-  /** The state as applied here; on a follower it may be old. */
+  /** The state as applied here. It may be stale on a follower. */
   get state(): StoreState {
     return this.#replica.state;
   }
@@ -187,19 +188,19 @@ export class StoreNode {
     return this.#replica.hash;
   }
 
-  /** All that is applied here, as it is now. */
+  /** Returns a copy of the currently applied state. */
   copyState(): StateCopy {
     const { index, data } = this.#driver.snapshot();
-    return { index, term: this.raft.term, data, stateHash: this.stateHash, growth: this.#growth.seen };
+    return { index, term: this.raft.term, data, stateHash: this.stateHash, growth: this.#growth.peak };
   }
 
-  /** For status and tools; never write to it. */
+  /** The Raft core, for status and tools. Callers must not modify it. */
   get raft() {
     return this.#driver.core;
   }
 
-  /** What this node did for its group, and proposals of its own without a fate. */
-  get work(): Pick<RaftDriver<Result>, 'tally' | 'pendingCount'> {
+  /** The Raft driver's stats and its number of pending proposals. */
+  get work(): Pick<RaftDriver<Result>, 'stats' | 'pendingCount'> {
     return this.#driver;
   }
 
@@ -207,36 +208,42 @@ export class StoreNode {
     return { ...this.#driver.underWay, ...this.transport.underWay };
   }
 
-  /** The others have told it that it is no member any more. */
+  /** Whether a peer has reported that this node was removed. */
   get isRemoved(): boolean {
     return this.#isRemoved;
   }
 
-  /** This node leads, and has applied an entry of its own term: it may answer and plan. */
+  /** Whether this node is the leader and has applied an entry of its own term, so that it may reply and plan. */
   get isLeading(): boolean {
     return this.#driver.isReadyLeader && this.state.cluster !== undefined;
   }
 
-  /** Throws NOT_LEADER, with the leader to go to when one is known, unless this node leads. */
+  /** Throws NOT_LEADER, with a redirect if the leader is known, unless this node is the leader. */
   requireLeading(): void {
     if (!this.isLeading) throw this.#notLeader();
   }
 
-  /** Resolves once the command is committed and applied here. Rejects as RaftDriver.propose does. */
-  async propose(command: Command): Promise<Applied<Result>> {
+  /**
+   * Resolves once the command is committed and applied here. Rejects as RaftDriver.propose does.
+   *
+   * The `cause` of an arbiter's decision is added to this node's event for the entry. It is NOT written to the log: only
+   * the proposer counts a decision, and the entry stays byte for byte what release 0.1.0 writes.
+   */
+  async propose(command: Command, cause?: string): Promise<Applied<Result>> {
+    if (isDecision(command)) this.#lastDecision = { arbiterTerm: command.arbiterTerm, basedOn: command.basedOn, cause };
     try {
       return await this.#driver.propose(encodeCommand(command));
     } catch (error) {
-      throw SeqError.is(error, 'NOT_LEADER') ? this.#notLeader() : error;
+      throw this.#withRedirect(error);
     }
   }
 
-  /** Resolves when a quorum has confirmed this leader since the call and all that was committed then is applied here. */
+  /** Resolves once a quorum has confirmed this leader after the call, and everything committed by then is applied. */
   async confirmLeadership(): Promise<void> {
     try {
       await this.#driver.confirmLeadership();
     } catch (error) {
-      throw SeqError.is(error, 'NOT_LEADER') ? this.#notLeader() : error;
+      throw this.#withRedirect(error);
     }
   }
 
@@ -245,22 +252,22 @@ export class StoreNode {
     try {
       return await this.#driver.changeMembers(change);
     } catch (error) {
-      throw SeqError.is(error, 'NOT_LEADER') ? this.#notLeader() : error;
+      throw this.#withRedirect(error);
     }
   }
 
   /**
-   * Resolves once another one leads: `name`, or without it the most caught-up voter that answers. Rejects with NOT_LEADER,
-   * INVALID_ARGUMENT, or UNAVAILABLE when it was given up.
+   * Transfers leadership to `name`, by default to the most caught-up active voter. Resolves once another node leads.
+   * Rejects with NOT_LEADER, INVALID_ARGUMENT, or UNAVAILABLE if the transfer was abandoned.
    */
   async transferLeader(name: string | undefined): Promise<{ readonly name: string }> {
     this.requireLeading();
-    const to = this.#successor(name);
+    const to = this.#transferee(name);
     const { term } = this.raft;
     this.#driver.transferLeader(to.id);
     const limitMs = TRANSFER_ELECTIONS_MAX * this.#options.electionMinMs;
-    for (let waitedMs = 0; waitedMs < limitMs; waitedMs += TRANSFER_LOOK_EVERY_MS) {
-      await sleep(this.#options.clock, TRANSFER_LOOK_EVERY_MS);
+    for (let waitedMs = 0; waitedMs < limitMs; waitedMs += TRANSFER_POLL_MS) {
+      await sleep(this.#options.clock, TRANSFER_POLL_MS);
       const { leaderId } = this.raft;
       if (this.raft.term > term && leaderId !== undefined && leaderId !== this.identity.nodeId)
         return { name: this.state.member(leaderId)?.name ?? String(leaderId) };
@@ -269,7 +276,7 @@ export class StoreNode {
     throw new SeqError('UNAVAILABLE', `leadership was not taken over by ${to.name} in time`, { definite: false });
   }
 
-  #successor(name: string | undefined): { readonly id: NodeId; readonly name: string } {
+  #transferee(name: string | undefined): { readonly id: NodeId; readonly name: string } {
     const [voters] = this.raft.voters;
     if (name === undefined && voters.length === 1)
       throw new SeqError('INVALID_ARGUMENT', `nobody else can lead: ${this.#options.name} is the only voter`);
@@ -305,7 +312,7 @@ export class StoreNode {
   }
 
   #levelPeer(id: NodeId, name: string): LevelPeer {
-    return { name, knownLevel: this.transport.heardOf(id)?.knownLevel, isConnected: this.transport.isConnected(id) };
+    return { name, knownLevel: this.transport.identityOf(id)?.knownLevel, isConnected: this.transport.isConnected(id) };
   }
 
   #makeTransport(): PeerTransport {
@@ -315,13 +322,13 @@ export class StoreNode {
       self: { name, address: advertise, peerAddress: peerAdvertise },
       peers: () => this.#peers(),
       isRemoved: (uuid) => this.state.removed.some(({ nodeUuid }) => nodeUuid === uuid),
-      isJoining: () => isJoiner(identity) && this.state.cluster === undefined,
+      isJoining: () => isJoiningMember(identity) && this.state.cluster === undefined,
       knownLevel: this.#knownLevel,
       level: () => this.state.level,
       receive: (message) => this.#driver.receive(message),
-      onHello: () => this.#tendMembers(),
+      onHello: () => this.#reconcileMembers(),
       onCheckpoint: (from, { appliedIndex, stateHash }) => this.#onCheckpoint(from, { index: appliedIndex, stateHash }),
-      onLevelNotes: (from, notes) => this.level.take(notes, { isLeader: from === this.raft.leaderId }),
+      onLevelNotes: (from, notes) => this.level.merge(notes, { isLeader: from === this.raft.leaderId }),
       onUnreachable: (id) => this.#driver.reportUnreachable(id),
       onSnapshotSent: (id, ok) => this.#driver.reportSnapshot(id, ok),
       onRemoved: () => {
@@ -335,27 +342,34 @@ export class StoreNode {
     });
   }
 
-  /** The committed table, or before there is one the configuration. Where a member is, it knows best itself; then the file, which may be newer than the table. */
+  /**
+   * The committed members or, before the bootstrap, the configured ones. An address comes from the member's own hello,
+   * else from the config file (which may be newer than the member table), else from the table.
+   */
   #peers(): readonly PeerMember[] {
     const { members: configured } = this.#options;
     const committed = this.state.members;
-    // Nobody would believe one who joins before it is added; who adds it dials it.
-    const founders = isJoiner(this.identity) ? [] : configured.map((member) => ({ ...member, nodeUuid: undefined }));
-    const all = committed.length > 0 ? committed : founders;
+    // Peers reject a joining node until it is added, so it waits for them to dial it.
+    const initialMembers = isJoiningMember(this.identity) ? [] : configured.map((member) => ({ ...member, nodeUuid: undefined }));
+    const all = committed.length > 0 ? committed : initialMembers;
     return all.map(({ id, name, nodeUuid, peerAddress }) => {
-      const heard = this.transport.heardOf(id);
-      const own = heard !== undefined && (nodeUuid === undefined || heard.nodeUuid === nodeUuid) ? heard : undefined;
+      const reported = this.transport.identityOf(id);
+      const own = reported !== undefined && (nodeUuid === undefined || reported.nodeUuid === nodeUuid) ? reported : undefined;
       return { id, name, nodeUuid, peerAddress: own?.peerAddress ?? configured.find((member) => member.id === id)?.peerAddress ?? peerAddress };
     });
   }
 
-  #heardOf(id: NodeId): Member | undefined {
+  #identityOf(id: NodeId): Member | undefined {
     const { identity, name, advertise, peerAdvertise } = this.#options;
     if (id === identity.nodeId) return { id, name, nodeUuid: identity.nodeUuid, peerAddress: peerAdvertise, address: advertise };
-    const heard = this.transport.heardOf(id);
-    if (heard === undefined) return undefined;
-    const { nodeUuid, peerAddress, address } = heard;
-    return { id, name: heard.name, nodeUuid, peerAddress, address };
+    const reported = this.transport.identityOf(id);
+    if (reported === undefined) return undefined;
+    const { nodeUuid, peerAddress, address } = reported;
+    return { id, name: reported.name, nodeUuid, peerAddress, address };
+  }
+
+  #withRedirect(error: unknown): unknown {
+    return SeqError.is(error, 'NOT_LEADER') ? this.#notLeader() : error;
   }
 
   #notLeader(): SeqError {
@@ -370,7 +384,7 @@ export class StoreNode {
     this.#options.observe(event);
     if (event.type === 'leaderReady') {
       if (this.isLeading) for (const listener of this.#listeners) listener.onLead();
-      this.#tendMembers();
+      this.#reconcileMembers();
     } else if (event.type === 'roleChanged' && event.role !== 'leader') {
       for (const listener of this.#listeners) listener.onFollow();
     }
@@ -378,11 +392,11 @@ export class StoreNode {
 
   #onApplied(applied: AppliedEntry): void {
     if (applied.type === 'restored') {
-      this.#founding.check();
+      this.#bootstrapper.check();
       this.#membersChanged();
       return this.#versionChanged();
     }
-    tell(applied, this.state.version, this.#options.observe);
+    emitApplied(applied, { version: this.state.version, cause: this.#causeOf(applied), observe: this.#options.observe });
     const { result } = applied;
     if (applied.type === 'membership') {
       this.#membersChanged();
@@ -391,54 +405,62 @@ export class StoreNode {
     }
     const { command } = applied;
     if (command.type === 'init' || command.type === 'member') {
-      this.#founding.check();
+      this.#bootstrapper.check();
       this.#membersChanged();
     }
     if (command.type === 'init' && result.type === 'done' && this.isLeading) for (const listener of this.#listeners) listener.onLead();
     if (command.type !== 'raise' && result.type !== 'refused') this.#versionChanged();
   }
 
+  /** The cause of an applied decision, or `undefined` if this process did not propose it. */
+  #causeOf(applied: AppliedEntry): string | undefined {
+    if (applied.type !== 'command' || !isDecision(applied.command)) return undefined;
+    const own = this.#lastDecision;
+    return own?.arbiterTerm === applied.command.arbiterTerm && isSame(own.basedOn, applied.command.basedOn) ? own.cause : undefined;
+  }
+
   #versionChanged(): void {
     for (const listener of this.#listeners) listener.onVersion();
   }
 
-  /** Deferred: streams are cut and opened, and this is the middle of applying an entry. */
+  /** Defers the refresh, because it opens and closes streams and an entry is being applied right now. */
   #membersChanged(): void {
     this.#options.clock.defer(() => this.transport.refresh());
   }
 
-  /** A leader founds the cluster, keeps the member table as the members say, and promotes who has caught up. */
-  #tendMembers(): void {
+  /** On the leader, bootstraps the cluster, updates member addresses and promotes learners that have caught up. */
+  #reconcileMembers(): void {
     if (!this.#driver.isReadyLeader) return;
-    this.#founding.tend();
-    if (this.state.cluster !== undefined) this.#group.tend();
+    this.#bootstrapper.reconcile();
+    if (this.state.cluster !== undefined) this.#group.reconcile();
   }
 
-  /** The others are told while there is something to tell: the level may still rise, or somebody held it once. */
-  #tendLevel(): void {
-    this.level.look();
+  /** Sends the notes to peers only if the cluster level can still rise or has ever been held. */
+  #reconcileLevel(): void {
+    this.level.reconcile();
     const { notes } = this.level;
     if (notes.number > 0 || this.state.level < this.#knownLevel) this.transport.sendLevelNotes(notes);
   }
 
-  #tellCheckpoint(): void {
+  #sendCheckpoint(): void {
     const latest = this.#replica.checkpoints.latest;
     const nowMs = this.#options.clock.nowMs();
-    if (latest === undefined || (latest.index === this.#told.index && nowMs - this.#told.atMs < CHECKPOINT_AGAIN_MS)) return;
-    this.#told = { index: latest.index, atMs: nowMs };
+    if (latest === undefined || (latest.index === this.#lastCheckpointSent.index && nowMs - this.#lastCheckpointSent.atMs < CHECKPOINT_RESEND_MS))
+      return;
+    this.#lastCheckpointSent = { index: latest.index, atMs: nowMs };
     this.transport.sendCheckpoint({ appliedIndex: latest.index, stateHash: latest.stateHash });
   }
 
-  /** Replicas that applied the same hold the same (invariant 6). Who is alone with what it holds stops, and counts for nothing. */
+  /** Replicas at the same applied index must have the same state. A node that differs from the majority stops. */
   #onCheckpoint(from: NodeId, checkpoint: { readonly index: number; readonly stateHash: string }): void {
-    this.#divergence.note(from, checkpoint);
+    this.#divergence.record(from, checkpoint);
     const [voters] = this.raft.voters;
-    const verdict = this.#divergence.verdict(voters, (index) => this.#replica.checkpoints.at(index));
+    const verdict = this.#divergence.check(voters, (index) => this.#replica.checkpoints.at(index));
     if (verdict.type === 'alone')
-      return this.#fail(new DamageError(`a majority of the voters holds another state after entry ${verdict.index} than this node`));
-    if (verdict.type === 'differs' && !this.#isDivergenceTold)
+      return this.#fail(new CorruptionError(`a majority of the voters holds another state after entry ${verdict.index} than this node`));
+    if (verdict.type === 'differs' && !this.#isDivergenceReported)
       this.#options.observe({ type: 'stateDiffers', from: verdict.from, index: verdict.index });
-    this.#isDivergenceTold = verdict.type === 'differs';
+    this.#isDivergenceReported = verdict.type === 'differs';
   }
 
   #fail(error: unknown): void {
@@ -458,16 +480,28 @@ function ticksOf(options: { readonly heartbeatMs: number; readonly electionMinMs
   return { heartbeatTicks: 2, electionTicks: Math.max(3, Math.ceil(options.electionMinMs / tickMsOf(options))) };
 }
 
-/** Says what an applied entry did, to whoever reads the events. `version`: of the state after it. */
-export function tell(applied: Exclude<AppliedEntry, { type: 'restored' }>, version: Version, observe: Observer<StoreEvent>): void {
+function isDecision(command: Command): command is Extract<Command, { type: 'assign' | 'planMove' }> {
+  return command.type === 'assign' || command.type === 'planMove';
+}
+
+interface EventContext {
+  /** The routing version after the entry. */
+  readonly version: Version;
+  readonly cause: string | undefined;
+  readonly observe: Observer<StoreEvent>;
+}
+
+/** Emits the event for an applied entry. */
+function emitApplied(applied: Exclude<AppliedEntry, { type: 'restored' }>, context: EventContext): void {
+  const { observe } = context;
   const { result } = applied;
   const type = applied.type === 'command' ? applied.command.type : applied.change.type;
   if (result.type === 'refused') return observe({ type: 'commandRefused', command: type, code: result.code, why: result.why });
-  if (applied.type === 'membership') tellChange(applied.change, observe);
-  else tellCommand(applied.command, result, { version: showVersion(version), observe });
+  if (applied.type === 'membership') emitChange(applied.change, observe);
+  else emitCommand(applied.command, result, context);
 }
 
-function tellChange(change: MembershipChange, observe: Observer<StoreEvent>): void {
+function emitChange(change: MembershipChange, observe: Observer<StoreEvent>): void {
   if (change.type === 'add') {
     const { id, name, nodeUuid } = change.member;
     observe({ type: 'memberAdded', nodeId: id, name, nodeUuid });
@@ -477,18 +511,14 @@ function tellChange(change: MembershipChange, observe: Observer<StoreEvent>): vo
   if (change.type === 'remove') observe({ type: 'memberRemoved', nodeId: change.id });
 }
 
-function tellCommand(
-  command: Command,
-  result: Result,
-  { version, observe }: { readonly version: string; readonly observe: Observer<StoreEvent> },
-): void {
+function emitCommand(command: Command, result: Result, { version, cause, observe }: EventContext): void {
   if (command.type === 'init') observe({ type: 'initialised', clusterId: command.clusterId, sectionCount: sectionCountOf(command.geometry) });
   if (command.type === 'register')
     observe({ type: 'allocRegistered', allocId: command.allocId, incarnation: command.incarnation, address: command.address });
-  if (command.type === 'assign' && result.type === 'decided')
-    observe({ type: 'sectionsAssigned', sectionCount: result.sectionCount, reason: command.reason, version });
-  if (command.type === 'planMove' && result.type === 'decided')
-    observe({ type: 'movePlanned', sectionCount: result.sectionCount, reason: command.reason, version });
+  if (isDecision(command) && result.type === 'decided') {
+    const type = command.type === 'assign' ? 'sectionsAssigned' : 'movePlanned';
+    observe({ type, sectionCount: result.sectionCount, reason: command.reason, version: showVersion(version), ...optional('cause', cause) });
+  }
   if (command.type === 'member') observe({ type: 'memberKnown', nodeId: command.id, nodeUuid: command.nodeUuid, peerAddress: command.peerAddress });
   if (command.type === 'drain') observe({ type: 'allocDraining', allocId: command.allocId, incarnation: command.incarnation });
   if (command.type === 'raiseLevel') observe({ type: 'levelRaised', level: command.level, reason: command.reason });

@@ -2,78 +2,83 @@ import type { Clock } from '../base/clock.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
-import { AlarmBoard } from '../model/alarms.js';
+import { ActiveAlarms } from '../model/alarms.js';
 import type { LeaseTerms } from '../model/lease.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import { Health } from '../rpc/server/health.js';
-import { Handlers, type RpcServer, type ServerFigures, sumFigures } from '../rpc/server/server.js';
-import { grpcWire, type Wire } from '../rpc/transport.js';
+import { type RpcServer, type ServerStats, sumServerStats } from '../rpc/server/server.js';
+import { Handlers } from '../rpc/server/service.js';
+import { grpcTransport, type Transport } from '../rpc/transport.js';
 import { type DiskUse, storeAdminService, storeStatus } from './api/admin-service.js';
 import { placementService } from './api/placement-service.js';
 import { RouteHistory } from './api/route-history.js';
-import { assignmentOf, storeRouteService, storeService, Watchers } from './api/store-service.js';
+import { assignmentOf, storeRouteService, storeService } from './api/store-service.js';
+import { Watchers } from './api/watchers.js';
 import type { LeaseAuthority, PlacementPort } from './arbiter-port.js';
 import type { Bootstrap, ConfiguredMember } from './bootstrap.js';
 import { levelNotesFile } from './cluster-level.js';
 import type { StoreEvent } from './events.js';
 import { StoreNode, type StoreNodeListener, type StoreNodeOptions } from './node.js';
-import { type Identity, isJoiner, openDataDir } from './storage/data-dir.js';
-import { type Begin, LevelStorage, type Opened } from './storage/raft-storage.js';
+import { type Identity, isJoiningMember, openDataDir } from './storage/data-dir.js';
+import { DiskStorage, type InitMode, type OpenedStorage } from './storage/raft-storage.js';
 
-/** The arbiter as this node sees it: it leads and stops with the node. */
+/** The arbiter as the server sees it. It starts and stops with this node's leadership. */
 type Authority = LeaseAuthority & { lead(): void; stop(): void; wake(): void };
 
-/** A leader makes every table for its AllocSvrs; the others make one in so many ms, to have a history when they lead. */
-const FOLLOWER_NOTES_EVERY_MS = 1_000;
+/**
+ * How often a follower records the routing table, so that it has a history if elected. The leader builds every table
+ * for its AllocSvrs anyway.
+ */
+const FOLLOWER_RECORD_EVERY_MS = 1_000;
 
-/** A frame of one entry may be as large as what a client may propose, and then some. */
+/** A peer frame must fit the largest entry that a client may propose, with room to spare. */
 const PEER_FRAME_BYTES_MAX = 16 * 1024 * 1024;
 
 export interface StoreServerOptions {
   readonly name: string;
   readonly clusterId: string;
-  /** The Raft id of a founder. Undefined: it joins, and a new directory draws its own. */
+  /** The Raft id of an initial member. `undefined` for a joining node, whose new directory picks a random id. */
   readonly nodeId: number | undefined;
   readonly dataDir: string;
-  /** `host:port` of the store API: AllocSvrs, table-less clients, tools. */
+  /** `host:port` of the store API, used by AllocSvrs, tools and clients without a routing table. */
   readonly listen: string;
-  /** `host:port` of the peer listener: other StoreSvrs. */
+  /** `host:port` of the peer listener, used by other StoreSvrs. */
   readonly peerListen: string;
-  /** What others dial to reach `listen` and `peerListen`. */
+  /** The addresses that others dial to reach `listen` and `peerListen`. */
   readonly advertise: string;
   readonly peerAdvertise: string;
-  /** The founders, under the addresses that others dial; for one who joins, the members that it knows of. */
+  /** The initial members with their advertised addresses or, for a joining node, the members that it knows. */
   readonly members: readonly ConfiguredMember[];
   readonly bootstrap: Bootstrap;
-  /** As `Founding` has it. */
+  /** The lease terms that the config file sets explicitly. */
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
   readonly heartbeatMs: number;
   readonly electionMinMs: number;
   readonly keepLogEntries: number;
   readonly build: { readonly version: string; readonly pid: number };
-  /** What this run asks somebody to look at; its composition root raises them. Default: one that stays empty. */
-  readonly alarms?: AlarmBoard;
-  /** For its status. Default: not known. */
+  /** The alarms of this process, which the daemon raises. Defaults to an empty board. */
+  readonly alarms?: ActiveAlarms;
+  /** Disk usage for the status. Unknown by default. */
   readonly diskUse?: () => DiskUse | undefined;
-  /** Brings the arbiter, a role that this node plays while it leads. */
+  /** Creates the arbiter, which is active while this node is the leader. */
   readonly makeArbiter: (node: StoreNode) => { readonly authority: Authority; readonly placement: PlacementPort };
   readonly clock: Clock;
-  /** How calls travel. Default: gRPC. */
-  readonly wire?: Wire | undefined;
-  /** The same between StoreSvrs. Default: `wire`. */
-  readonly peerWire?: Wire | undefined;
+  /** Defaults to gRPC. */
+  readonly wire?: Transport | undefined;
+  /** The transport between StoreSvrs. Defaults to that of the store API. */
+  readonly peerWire?: Transport | undefined;
   readonly random: Random;
   readonly observe: Observer<StoreEvent>;
-  /** Hears the first storage error or broken invariant: the process must end at once. */
+  /** Called on the first storage error or broken invariant. The process must exit at once. */
   readonly onFatal: (error: unknown) => void;
-  /** The cluster has removed this node: the process is to stop. */
+  /** Called when the cluster has removed this node. The process should stop. */
   readonly onRemoved: () => void;
 }
 
 /** A StoreSvr: one node of the Raft group, with its services. */
 export class StoreServer {
   readonly node: StoreNode;
-  /** What GetStatus answers. */
+  /** Builds the reply to GetStatus. */
   readonly status: () => GetStatusResponse;
   readonly #servers: readonly RpcServer[];
   readonly #health: Health;
@@ -96,12 +101,17 @@ export class StoreServer {
     this.#authority = parts.authority;
   }
 
-  /** Opens the data directory, listens, then joins its peers. Throws INVALID_ARGUMENT or DamageError before anything runs. */
+  /**
+   * Opens the data directory, listens, then dials the peers. Throws INVALID_ARGUMENT or CorruptionError before anything
+   * starts.
+   */
   static async start(options: StoreServerOptions): Promise<StoreServer> {
     const { clusterId, nodeId, random } = options;
     const dataDir = await openDataDir(options.dataDir, { clusterId, nodeId, random });
-    const begin: Begin = isJoiner(dataDir.identity) ? { type: 'joining' } : { type: 'founding', voters: options.members.map(({ id }) => id) };
-    const opened = await LevelStorage.open(dataDir, begin, options.onFatal);
+    const begin: InitMode = isJoiningMember(dataDir.identity)
+      ? { type: 'joining' }
+      : { type: 'founding', voters: options.members.map(({ id }) => id) };
+    const opened = await DiskStorage.open(dataDir, begin, options.onFatal);
     try {
       const file = levelNotesFile(options.dataDir);
       const levelNotes = { file, notes: await file.read() };
@@ -112,30 +122,19 @@ export class StoreServer {
     }
   }
 
-  /** As `start`, on storage that is open already; it is the caller's until this resolves. */
+  /** Starts on storage that is already open. The caller owns the storage until this resolves. */
   static async serve(
     options: Omit<StoreServerOptions, 'clusterId' | 'dataDir' | 'nodeId'> & Pick<StoreNodeOptions, 'knownLevel' | 'levelNotes'>,
     identity: Identity,
-    opened: Opened,
+    opened: OpenedStorage,
   ): Promise<StoreServer> {
-    const { clock, observe, onFatal, wire = grpcWire, peerWire = wire } = options;
+    const { clock, observe, onFatal, wire = grpcTransport, peerWire = wire } = options;
     const node = new StoreNode({ ...options, wire: peerWire, identity, opened });
     const { authority, placement } = options.makeArbiter(node);
     const watchers = new Watchers({ assignmentOf: (caller) => assignmentOf(node, caller), version: () => node.state.version });
     const health = new Health(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
-    node.listen(roles({ node, authority, watchers, health }));
-    const routes = new RouteHistory();
-    let notedMs = Number.NEGATIVE_INFINITY;
-    const noteTable = (): void => {
-      notedMs = clock.nowMs();
-      const table = node.state.table();
-      if (table !== undefined) routes.note(table, clock.wallMs());
-    };
-    noteTable();
-    const noteAtTimes = (): void => {
-      if (node.isLeading || clock.nowMs() - notedMs >= FOLLOWER_NOTES_EVERY_MS) noteTable();
-    };
-    node.listen({ onLead: noteTable, onFollow: () => undefined, onVersion: noteAtTimes });
+    node.listen(leadershipListener({ node, authority, watchers, health }));
+    const routes = recordRoutes(node, clock);
 
     const handlers = new Handlers({
       clock,
@@ -143,13 +142,13 @@ export class StoreServer {
       routingVersion: () => node.state.cluster?.version,
       ownName: () => ({ clusterId: identity.clusterId, formerClusterIds: node.state.lineage, node: options.name }),
     });
-    const { alarms = new AlarmBoard() } = options;
+    const { alarms = new ActiveAlarms() } = options;
     const status = storeStatus({ ...options, alarms, node, authority });
     const services = [
       storeService({ node, authority, watchers, handlers, clock }),
       storeRouteService(node, handlers),
       storeAdminService({ ...options, alarms, node, status, handlers }),
-      // As raft's election timeout is drawn from [min, 2 x min).
+      // Raft picks its election timeout from [min, 2 x min).
       placementService({ ...options, electionMaxMs: options.electionMinMs * 2, node, authority, placement, routes, handlers }),
       health.service(handlers),
     ];
@@ -178,12 +177,12 @@ export class StoreServer {
     return sumUnderWay([this.node.underWay, ...this.#servers.map((server) => server.underWay)]);
   }
 
-  /** What the gates of its ports have counted. */
-  get gateFigures(): ServerFigures {
-    return sumFigures(this.#servers);
+  /** The call and connection stats of both listeners. */
+  get serverStats(): ServerStats {
+    return sumServerStats(this.#servers);
   }
 
-  /** Takes nothing more in, saves what is applied, closes. */
+  /** Stops accepting work, saves the applied state and closes the listeners. */
   async stop(): Promise<void> {
     this.#health.close();
     this.#watchers.close();
@@ -193,8 +192,8 @@ export class StoreServer {
   }
 }
 
-/** What lives and dies with leadership. */
-function roles(parts: { node: StoreNode; authority: Authority; watchers: Watchers; health: Health }): StoreNodeListener {
+/** Starts, notifies and stops the parts that depend on leadership. */
+function leadershipListener(parts: { node: StoreNode; authority: Authority; watchers: Watchers; health: Health }): StoreNodeListener {
   const { node, authority, watchers, health } = parts;
   return {
     onLead: () => authority.lead(),
@@ -209,4 +208,21 @@ function roles(parts: { node: StoreNode; authority: Authority; watchers: Watcher
       authority.wake();
     },
   };
+}
+
+/** Records the versions of the routing table as the node applies them. */
+function recordRoutes(node: StoreNode, clock: Clock): RouteHistory {
+  const routes = new RouteHistory();
+  let recordedAtMs = Number.NEGATIVE_INFINITY;
+  const recordTable = (): void => {
+    recordedAtMs = clock.nowMs();
+    const table = node.state.table();
+    if (table !== undefined) routes.note(table, clock.wallMs());
+  };
+  recordTable();
+  const recordIfDue = (): void => {
+    if (node.isLeading || clock.nowMs() - recordedAtMs >= FOLLOWER_RECORD_EVERY_MS) recordTable();
+  };
+  node.listen({ onLead: recordTable, onFollow: () => undefined, onVersion: recordIfDue });
+  return routes;
 }

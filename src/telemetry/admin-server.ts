@@ -3,29 +3,29 @@ import { createServer as createSecureServer, type Server as SecureServer } from 
 import type { AddressInfo } from 'node:net';
 import { Readable } from 'node:stream';
 import type { TLSSocket } from 'node:tls';
-import { Stopper } from '../base/cancellation.js';
+import { Canceller } from '../base/cancellation.js';
 import { optional, SeqError } from '../base/errors.js';
 import { methodOf, targetOf } from '../base/request-target.js';
 import { cannotListen, isWildcard, splitAddress } from '../model/address.js';
-import { authorizeLook, type Principal } from '../rpc/auth/access.js';
+import { authorizeRead, type Principal } from '../rpc/auth/access.js';
 import { certificateOf, refusalOf, tlsOptionsOf } from '../rpc/auth/tls.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
-import { DebugDesk, type DebugParts } from './debug-handler.js';
+import { DebugHandler, type DebugOptions } from './debug-handler.js';
 
-/** How long a request may take to arrive, headers and all, in ms; it is cut after that. */
+/** How long a whole request may take to arrive before its connection is closed. */
 const REQUEST_TIMEOUT_MS = 5_000;
-/** How often Node looks for requests past that time, in ms. */
+/** How often Node checks for timed-out requests. */
 const TIMEOUT_CHECK_EVERY_MS = 1_000;
-/** How long an idle connection is kept, in ms: longer than the usual time between two scrapes is not worth it. */
+/** How long an idle connection stays open. Keeping it between scrapes is not worthwhile. */
 const KEEP_ALIVE_MS = 5_000;
-/** Connections at once; one more is closed unanswered. A few scrapers and probes need a few. */
+/** Further connections are closed without a response. Scrapers and probes need only a few. */
 const CONNECTIONS_MAX = 64;
-/** Requests on one connection; the next one needs another, and another look at its certificate. */
-const REQUESTS_OF_ONE_MAX = 100;
+/** After this many requests a client must reconnect, which checks its certificate again. */
+const REQUESTS_PER_CONNECTION_MAX = 100;
 
 const TEXT = 'text/plain; charset=utf-8';
 
-/** One thing that must be so for a node to be ready. */
+/** A condition that must hold for the node to be ready. */
 export interface Check {
   readonly name: string;
   isPassed(): boolean;
@@ -34,31 +34,34 @@ export interface Check {
 export interface AdminServerOptions {
   /** `host:port`; port 0 takes a free one. */
   readonly address: string;
-  /** Rendered for each scrape; those that come together share one page. */
+  /** Rendered for each scrape. Concurrent scrapes share one rendering. */
   readonly metrics: { readonly contentType: string; render(): Promise<string> };
   readonly checks: readonly Check[];
-  /** What is below /debug, for admins alone; without TLS for who is on this machine. */
-  readonly debug: DebugParts;
-  /** Hears what rendering or a check failed with: a bug. */
+  /** The /debug endpoints. They are restricted to admins or, without TLS, to callers on this machine. */
+  readonly debug: DebugOptions;
+  /** Called if rendering or a check throws, which is a bug. */
   readonly onBug: (error: unknown) => void;
-  /** TLS. Probes need no certificate, for what asks them has none; whatever shows more does. Undefined: plain, and whoever reaches it is answered. */
+  /**
+   * With TLS, everything but the probes requires credentials; health checkers have none. `undefined` if TLS is
+   * disabled, in which case callers are not authenticated.
+   */
   readonly security?: ServerSecurity | undefined;
 }
 
-interface Answer {
+interface AdminResponse {
   readonly status: number;
   readonly body: string | Readable;
   readonly type?: string;
-  /** Of a 405. */
+  /** The Allow header of a 405 response. */
   readonly allow?: string;
 }
 
 /**
- * What operators' tools ask over HTTP: GET /metrics, /livez (the event loop answers), /readyz (all checks pass;
- * with ?verbose one line for each), and what DebugDesk has below /debug.
+ * The HTTP server for operators' tools. It serves /metrics, /livez (the event loop responds), /readyz (all checks pass;
+ * ?verbose lists them) and the /debug endpoints of DebugHandler.
  */
 export class AdminServer {
-  /** `host:port` as bound: the port is the real one also when 0 was asked for. */
+  /** The bound `host:port`, with the actual port if 0 was requested. */
   readonly address: string;
   readonly #server: Server;
 
@@ -67,33 +70,33 @@ export class AdminServer {
     this.address = address;
   }
 
-  /** Binds and serves. Throws INVALID_ARGUMENT when the address cannot be had: in use, or not of this machine. */
+  /** Binds and serves. Throws if the address is in use or does not belong to this machine (see cannotListen). */
   static async start(options: AdminServerOptions): Promise<AdminServer> {
-    const desk = new Desk(options);
+    const handler = new RequestHandler(options);
     const limits = {
       requestTimeout: REQUEST_TIMEOUT_MS,
       headersTimeout: REQUEST_TIMEOUT_MS,
       connectionsCheckingInterval: TIMEOUT_CHECK_EVERY_MS,
       keepAliveTimeout: KEEP_ALIVE_MS,
     };
-    const onRequest = (request: IncomingMessage, response: ServerResponse): void => void desk.serve(request, response);
+    const onRequest = (request: IncomingMessage, response: ServerResponse): void => void handler.serve(request, response);
     const { security } = options;
     const server = security === undefined ? createServer(limits, onRequest) : secureServer(security, limits, onRequest);
     server.maxConnections = CONNECTIONS_MAX;
-    // None: Node would leave out what is beyond. Their bytes are bounded.
+    // No limit on the count, because Node would silently drop the excess headers. Their total size is still limited.
     server.maxHeadersCount = 0;
-    server.maxRequestsPerSocket = REQUESTS_OF_ONE_MAX;
+    server.maxRequestsPerSocket = REQUESTS_PER_CONNECTION_MAX;
     const { host } = splitAddress(options.address);
     await new Promise<void>((resolve, reject) => {
       server.once('error', (error) => reject(cannotListen(options.address, error)));
       server.listen(listenOptions(options.address), resolve);
     });
-    // A connection that could not be accepted is the scraper's loss; without a listener it would end the process.
+    // A failed accept affects only that client. Without a listener, the error would crash the process.
     server.on('error', () => undefined);
     return new AdminServer(server, `${host}:${(server.address() as AddressInfo).port}`);
   }
 
-  /** Cuts what is open, for a scraper asks again; resolves when the port is free. */
+  /** Closes open connections immediately, since scrapers retry. Resolves when the port is free. */
   async close(): Promise<void> {
     await new Promise<void>((resolve) => {
       this.#server.close(() => resolve());
@@ -102,25 +105,25 @@ export class AdminServer {
   }
 }
 
-/** Who answers. */
-class Desk {
+/** Dispatches the requests of the admin port. */
+class RequestHandler {
   readonly #options: AdminServerOptions;
-  readonly #debug: DebugDesk;
-  #page: Promise<string> | undefined;
+  readonly #debug: DebugHandler;
+  #rendering: Promise<string> | undefined;
 
   constructor(options: AdminServerOptions) {
     this.#options = options;
-    this.#debug = new DebugDesk(options.debug);
+    this.#debug = new DebugHandler(options.debug);
   }
 
   /** Never rejects. */
   async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    let answer: Answer;
+    let answer: AdminResponse;
     try {
-      answer = await this.#answerTo(request, response);
+      answer = await this.#dispatch(request, response);
     } catch (error) {
       this.#options.onBug(error);
-      answer = { status: 500, body: 'this is a bug; the log of the node says more\n' };
+      answer = { status: 500, body: 'this is a bug; see the log of the node\n' };
     }
     const { status, body, type = TEXT, allow } = answer;
     const headers = { 'content-type': type, 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
@@ -133,16 +136,16 @@ class Desk {
     else response.end(body);
   }
 
-  async #answerTo(request: IncomingMessage, response: ServerResponse): Promise<Answer> {
+  async #dispatch(request: IncomingMessage, response: ServerResponse): Promise<AdminResponse> {
     const { path, query } = targetOf(request);
-    if (path.startsWith('/debug/')) return { ...(await this.#askDesk(request, response)), type: 'application/json' };
+    if (path.startsWith('/debug/')) return { ...(await this.#serveDebug(request, response)), type: 'application/json' };
     switch (path) {
       case '/metrics':
       case '/livez':
       case '/readyz':
-        if (methodOf(request) !== 'GET') return { status: 405, body: `${path} is only read: GET or HEAD\n`, allow: 'GET, HEAD' };
+        if (methodOf(request) !== 'GET') return { status: 405, body: `${path} is read-only: use GET or HEAD\n`, allow: 'GET, HEAD' };
         if (path === '/metrics') {
-          const denied = this.#refusalOf(path, request);
+          const denied = this.#checkAccess(path, request);
           if (denied !== undefined) return denied;
         }
         if (path === '/readyz') return this.#ready(new URLSearchParams(query).has('verbose'));
@@ -150,23 +153,23 @@ class Desk {
           ? { status: 200, body: 'ok\n' }
           : { status: 200, body: await this.#metrics(), type: this.#options.metrics.contentType };
       default:
-        return { status: 404, body: 'there is /metrics, /livez, /readyz, /readyz?verbose, and for admins /debug/status and others\n' };
+        return { status: 404, body: 'not found; try /metrics, /livez, /readyz, /readyz?verbose, and for admins /debug/status and others\n' };
     }
   }
 
-  #askDesk(request: IncomingMessage, response: ServerResponse): Promise<Answer> {
-    const gone = new Stopper();
-    response.once('close', () => gone.abort('the caller is gone'));
+  #serveDebug(request: IncomingMessage, response: ServerResponse): Promise<AdminResponse> {
+    const disconnected = new Canceller();
+    response.once('close', () => disconnected.abort('the caller is gone'));
     const { security } = this.#options;
-    return this.#debug.answer(request, { identify: security === undefined ? undefined : () => callerOf(security, request), signal: gone });
+    return this.#debug.answer(request, { identify: security === undefined ? undefined : () => callerOf(security, request), signal: disconnected });
   }
 
-  /** Undefined: the caller may see it. */
-  #refusalOf(path: string, request: IncomingMessage): Answer | undefined {
+  /** Returns a 401 or 403 response, or `undefined` if the caller is authorized. */
+  #checkAccess(path: string, request: IncomingMessage): AdminResponse | undefined {
     const { security } = this.#options;
     if (security === undefined) return undefined;
     try {
-      authorizeLook(path, callerOf(security, request));
+      authorizeRead(path, callerOf(security, request));
       return undefined;
     } catch (error) {
       if (!SeqError.is(error)) throw error;
@@ -174,29 +177,29 @@ class Desk {
     }
   }
 
-  /** One page is made at a time, however many ask. */
+  /** Concurrent scrapes share one rendering. */
   #metrics(): Promise<string> {
-    this.#page ??= this.#options.metrics.render().finally(() => {
-      this.#page = undefined;
+    this.#rendering ??= this.#options.metrics.render().finally(() => {
+      this.#rendering = undefined;
     });
-    return this.#page;
+    return this.#rendering;
   }
 
-  #ready(isVerbose: boolean): Answer {
+  #ready(isVerbose: boolean): AdminResponse {
     const results = this.#options.checks.map((check) => ({ name: check.name, isPassed: check.isPassed() }));
     const failed = results.filter(({ isPassed }) => !isPassed).map(({ name }) => name);
     const lines = isVerbose ? results.map(({ name, isPassed }) => `[${isPassed ? '+' : '-'}] ${name} ${isPassed ? 'ok' : 'failed'}\n`) : [];
-    const verdict = failed.length === 0 ? 'ok\n' : `not ready: ${failed.join(', ')}\n`;
-    return { status: failed.length === 0 ? 200 : 503, body: `${lines.join('')}${verdict}` };
+    const summary = failed.length === 0 ? 'ok\n' : `not ready: ${failed.join(', ')}\n`;
+    return { status: failed.length === 0 ? 200 : 503, body: `${lines.join('')}${summary}` };
   }
 }
 
-/** Throws UNAUTHENTICATED for a token that is none of ours. */
+/** Throws UNAUTHENTICATED for an unknown token. */
 function callerOf({ authenticator }: ServerSecurity, { socket, headers: { authorization } }: IncomingMessage): Principal | undefined {
   return authenticator.identify({ certificate: certificateOf(socket), authorization });
 }
 
-/** Whichever ends first ends the other: half a snapshot is none, and one that nobody reads is given up. */
+/** Destroys either stream if the other closes early: a partial snapshot is useless, and an unread one wastes memory. */
 function pipe(body: Readable, response: ServerResponse): void {
   response.once('close', () => body.destroy());
   body.once('error', () => response.destroy());
@@ -221,18 +224,18 @@ function secureServer(
     socket.destroy();
   });
   server.on('tlsClientError', (error: Error & { readonly code?: string }) => onRefused(error.code ?? error.message));
-  const forget = identity.onReplaced(() => server.setSecureContext(tlsOptionsOf(identity, protocols)));
-  server.once('close', forget);
+  const unsubscribe = identity.onReplaced(() => server.setSecureContext(tlsOptionsOf(identity, protocols)));
+  server.once('close', unsubscribe);
   return server;
 }
 
-/** A body is not read, so the connection cannot be used again. */
+/** The server never reads a request body, so a connection that sent one cannot be reused. */
 function hasBody({ headers }: IncomingMessage): boolean {
   return headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0';
 }
 
 function listenOptions(address: string): { readonly host?: string; readonly port: number } {
   const { host, port } = splitAddress(address);
-  // '*' is every address of the machine, which Node says by naming none; an IPv6 host stands in brackets only in text.
+  // Node listens on all addresses ('*') if the host is omitted, and expects IPv6 hosts without brackets.
   return isWildcard(address) && host === '*' ? { port } : { host: host.replace(/^\[(.*)\]$/, '$1'), port };
 }

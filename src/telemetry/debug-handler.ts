@@ -3,21 +3,34 @@ import { Session } from 'node:inspector/promises';
 import { isIP } from 'node:net';
 import type { Readable } from 'node:stream';
 import { getHeapSnapshot, getHeapStatistics } from 'node:v8';
-import type { StopSignal } from '../base/cancellation.js';
+import type { CancelSignal } from '../base/cancellation.js';
 import { type Clock, sleep } from '../base/clock.js';
 import { type ErrorCode, SeqError, show } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
-import { allowed, methodOf, targetOf } from '../base/request-target.js';
+import { allowHeader, methodOf, targetOf } from '../base/request-target.js';
 import { isLoopback } from '../model/address.js';
 import { authorizeDebug, type Principal } from '../rpc/auth/access.js';
-import { type AuditEvent, whoIs } from '../rpc/auth/audit.js';
+import { type AuditEvent, callerFields } from '../rpc/auth/audit.js';
 import { type LogThreshold, parseLogLevel } from './log-level.js';
 
-/** Lines of one page unless somebody asks for another number, and at most. */
-const LINES_DEFAULT = 1_000;
-export const LINES_MAX = 10_000;
-/** How long a CPU profile runs when nobody says, in ms. */
+/** The default and maximum number of rows on a page. */
+const ROWS_DEFAULT = 1_000;
+const ROWS_MAX = 10_000;
+/** The default duration of a CPU profile. */
 const PROFILE_DEFAULT_MS = 10_000;
+
+/** The maximum duration of a CPU profile, which keeps all its samples in memory. */
+const PROFILE_MAX_MS = 60_000;
+/** The sampling interval. A thousand samples a second cost about one percent of CPU. */
+const SAMPLE_EVERY_US = 1_000;
+/**
+ * A snapshot of a larger heap must be requested explicitly. It pauses the process for about a second per 100 MB and
+ * doubles its memory use.
+ */
+const HEAP_DEFAULT_MAX_MB = 128;
+/** How long a client has to read a heap snapshot, which stays in memory until then. */
+const READ_MAX_MS = 120_000;
+const MB = 1_048_576;
 
 const STATUS: { readonly [Code in ErrorCode]?: number } = {
   INVALID_ARGUMENT: 400,
@@ -27,60 +40,60 @@ const STATUS: { readonly [Code in ErrorCode]?: number } = {
   UNAVAILABLE: 503,
 };
 
-/** Which lines of a long list are asked for. */
+/** The requested part of a long list. */
 export interface Slice {
-  /** Counted from 0. */
+  /** The zero-based index of the first row. */
   readonly from: number;
   readonly limit: number;
 }
 
-export interface DebugParts {
-  /** What a node shows of its inside, by the name of the page. */
+export interface DebugOptions {
+  /** The node's debug pages, by name. */
   readonly pages: Readonly<Record<string, (slice: Slice) => object>>;
   readonly threshold: LogThreshold;
-  readonly inspection: Inspection;
-  /** Hears who changed something, or wanted to. */
+  readonly profiler: Profiler;
+  /** Records changes and failed requests. */
   readonly audit: Observer<AuditEvent>;
 }
 
-export interface DebugAnswer {
+interface DebugResponse {
   readonly status: number;
   readonly body: string | Readable;
-  /** Of a 405: what may be done instead. */
+  /** The Allow header of a 405 response. */
   readonly allow?: string;
 }
 
-/** Who asks, and until when: `signal` says that the caller is gone. */
-export interface Asker {
-  /** Throws a SeqError; undefined where nobody is asked who they are. */
+/** The sender of a request. `signal` aborts when the sender disconnects. */
+interface Requester {
+  /** Authenticates the sender, or throws a SeqError. `undefined` if TLS is disabled. */
   readonly identify: (() => Principal | undefined) | undefined;
-  readonly signal: StopSignal;
+  readonly signal: CancelSignal;
 }
 
-type Act = (query: URLSearchParams, signal: StopSignal) => string | Readable | Promise<string>;
+type Action = (query: URLSearchParams, signal: CancelSignal) => string | Readable | Promise<string>;
 
-/** /debug/*: what an operator asks of the process itself. All answers are JSON, 64-bit numbers as text; errors are `{ code, message }`. */
-export class DebugDesk {
-  readonly #parts: DebugParts;
-  /** By path, then by method. */
-  readonly #acts: ReadonlyMap<string, Readonly<Record<string, Act>>>;
+/** Serves the /debug endpoints. Responses are JSON with 64-bit numbers as strings; errors are `{ code, message }`. */
+export class DebugHandler {
+  readonly #options: DebugOptions;
+  /** The endpoints, keyed by path and then by method. */
+  readonly #endpoints: ReadonlyMap<string, Readonly<Record<string, Action>>>;
 
-  constructor(parts: DebugParts) {
-    this.#parts = parts;
-    const { pages, inspection } = parts;
-    this.#acts = new Map<string, Readonly<Record<string, Act>>>([
-      ...Object.entries(pages).map(([name, page]): [string, Readonly<Record<string, Act>>] => [
+  constructor(options: DebugOptions) {
+    this.#options = options;
+    const { pages, profiler } = options;
+    this.#endpoints = new Map<string, Readonly<Record<string, Action>>>([
+      ...Object.entries(pages).map(([name, page]): [string, Readonly<Record<string, Action>>] => [
         `/debug/${name}`,
         { GET: (query) => toJson(page(sliceOf(query))) },
       ]),
-      ['/debug/loglevel', { GET: () => this.#level(), PUT: (query) => this.#setLevel(query) }],
-      ['/debug/profile', { POST: (query, signal) => inspection.cpuProfile(numberOf(query, 'forMs') ?? PROFILE_DEFAULT_MS, signal) }],
-      ['/debug/heap', { POST: (query) => inspection.heapSnapshot({ maxMb: numberOf(query, 'maxMb') ?? HEAP_DEFAULT_MAX_MB }) }],
+      ['/debug/loglevel', { GET: () => this.#logLevel(), PUT: (query) => this.#setLogLevel(query) }],
+      ['/debug/profile', { POST: (query, signal) => profiler.cpuProfile(numberOf(query, 'forMs') ?? PROFILE_DEFAULT_MS, signal) }],
+      ['/debug/heap', { POST: (query) => profiler.heapSnapshot({ maxMb: numberOf(query, 'maxMb') ?? HEAP_DEFAULT_MAX_MB }) }],
     ]);
   }
 
-  /** Rejects with a bug only. */
-  async answer(request: IncomingMessage, { identify, signal }: Asker): Promise<DebugAnswer> {
+  /** Rejects only on a bug. */
+  async answer(request: IncomingMessage, { identify, signal }: Requester): Promise<DebugResponse> {
     const method = methodOf(request);
     const { path, query: search } = targetOf(request);
     let principal: Principal | undefined;
@@ -92,42 +105,43 @@ export class DebugDesk {
         principal = identify();
         authorizeDebug(path, principal);
       }
-      const acts = this.#acts.get(path);
-      if (acts === undefined) return { status: 404, body: toJson({ code: 'NOT_FOUND', message: `there is ${[...this.#acts.keys()].join(', ')}` }) };
-      const act = acts[method];
-      const methods = Object.keys(acts);
+      const actions = this.#endpoints.get(path);
+      if (actions === undefined)
+        return { status: 404, body: toJson({ code: 'NOT_FOUND', message: `not found; try ${[...this.#endpoints.keys()].join(', ')}` }) };
+      const action = actions[method];
+      const methods = Object.keys(actions);
       const message = `${path} takes ${methods.join(', ')}, got ${method}`;
-      if (act === undefined) return { status: 405, body: toJson({ code: 'INVALID_ARGUMENT', message }), allow: allowed(methods) };
-      return { status: 200, body: await act(new URLSearchParams(search), signal) };
+      if (action === undefined) return { status: 405, body: toJson({ code: 'INVALID_ARGUMENT', message }), allow: allowHeader(methods) };
+      return { status: 200, body: await action(new URLSearchParams(search), signal) };
     } catch (error) {
       if (!SeqError.is(error)) throw error;
       outcome = error.code;
       details = error.message;
       return { status: STATUS[error.code] ?? 500, body: toJson({ code: error.code, message: error.message }) };
     } finally {
-      // Whoever only looks changes nothing; a denied look is worth a line.
+      // Audit everything except successful reads.
       if (method !== 'GET' || outcome !== 'OK') {
         const from = `${request.socket.remoteAddress ?? ''}:${request.socket.remotePort ?? ''}`;
-        const asked = { from, request: '', arguments: search };
-        this.#parts.audit({ type: 'audit', method: `${method} ${path}`, ...whoIs(principal), ...asked, outcome, details });
+        const origin = { from, request: '', arguments: search };
+        this.#options.audit({ type: 'audit', method: `${method} ${path}`, ...callerFields(principal), ...origin, outcome, details });
       }
     }
   }
 
-  #level(): string {
-    const { level, usual, leftMs } = this.#parts.threshold;
+  #logLevel(): string {
+    const { level, usual, leftMs } = this.#options.threshold;
     return toJson({ level, usual, leftMs: leftMs === undefined ? undefined : Math.ceil(leftMs) });
   }
 
-  #setLevel(query: URLSearchParams): string {
-    this.#parts.threshold.set(parseLogLevel(query.get('level') ?? undefined, 'level'), numberOf(query, 'forMs'));
-    return this.#level();
+  #setLogLevel(query: URLSearchParams): string {
+    this.#options.threshold.set(parseLogLevel(query.get('level') ?? undefined, 'level'), numberOf(query, 'forMs'));
+    return this.#logLevel();
   }
 }
 
 /**
- * A port without TLS cannot know who asks, so it answers who is on this machine already. Not a page of a browser that runs here, though: one whose name was
- * made to lead to this machine (DNS rebinding) says that name as the host.
+ * Without TLS the caller cannot be identified, so only local callers are allowed. The Host check also keeps out web
+ * pages in a local browser: after DNS rebinding, such a page still sends its own host name.
  */
 function requireLocal(request: IncomingMessage): void {
   const caller = (request.socket.remoteAddress ?? '').replace(/^::ffff:/, '');
@@ -135,16 +149,16 @@ function requireLocal(request: IncomingMessage): void {
     throw new SeqError('PERMISSION_DENIED', `without TLS /debug answers this machine only, and ${caller} is another one`);
   const host = (targetOf(request).host ?? '').replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1');
   if (host !== 'localhost' && isIP(host) === 0)
-    throw new SeqError('PERMISSION_DENIED', `without TLS /debug is asked by address or as localhost, got the host ${show(host)}`);
+    throw new SeqError('PERMISSION_DENIED', `without TLS /debug must be requested by IP address or as localhost, got the host ${show(host)}`);
 }
 
 function sliceOf(query: URLSearchParams): Slice {
-  const limit = numberOf(query, 'limit') ?? LINES_DEFAULT;
-  if (limit < 1 || limit > LINES_MAX) throw new SeqError('INVALID_ARGUMENT', `limit must be in [1, ${LINES_MAX}], got ${limit}`);
+  const limit = numberOf(query, 'limit') ?? ROWS_DEFAULT;
+  if (limit < 1 || limit > ROWS_MAX) throw new SeqError('INVALID_ARGUMENT', `limit must be in [1, ${ROWS_MAX}], got ${limit}`);
   return { from: numberOf(query, `from`) ?? 0, limit };
 }
 
-/** Undefined: it was not given. */
+/** `undefined` if the parameter is absent. */
 function numberOf(query: URLSearchParams, name: string): number | undefined {
   const text = query.get(name);
   if (text === null) return undefined;
@@ -156,27 +170,20 @@ function toJson(body: object): string {
   return `${JSON.stringify(body, (_key, value: unknown) => (typeof value === 'bigint' ? value.toString() : value), 2)}\n`;
 }
 
-/** For how long a CPU profile may run, in ms: each sample is kept in memory until its end. */
-export const PROFILE_MAX_MS = 60_000;
-/** Between two samples of a CPU profile, in microseconds: a thousand a second cost about one percent. */
-const SAMPLE_EVERY_US = 1_000;
-/** A heap above it is not written unless somebody says so, in MB: the process stands still for about a second per 100 MB, and needs as much again. */
-export const HEAP_DEFAULT_MAX_MB = 128;
-/** Whoever has not read a heap snapshot by then, in ms, is cut off: it is kept in memory until then. */
-const READ_MAX_MS = 120_000;
-const MB = 1_048_576;
-
-/** Looks into its own process, for one who asks at a time: what it does costs CPU and memory of those that it looks at. */
-export class Inspection {
+/** Profiles this process. Only one profile runs at a time, because it takes CPU and memory from the service. */
+export class Profiler {
   readonly #clock: Clock;
-  #underWay: string | undefined;
+  #inProgress: string | undefined;
 
   constructor({ clock }: { readonly clock: Clock }) {
     this.#clock = clock;
   }
 
-  /** Which functions the CPU was in, for `forMs` or until `signal`: the text of a .cpuprofile. Throws INVALID_ARGUMENT, and RESOURCE_EXHAUSTED while another look is under way. */
-  async cpuProfile(forMs: number, signal: StopSignal): Promise<string> {
+  /**
+   * Samples the CPU for `forMs` or until `signal` aborts, and returns a .cpuprofile. Throws INVALID_ARGUMENT, or
+   * RESOURCE_EXHAUSTED while another profile is running.
+   */
+  async cpuProfile(forMs: number, signal: CancelSignal): Promise<string> {
     if (!(forMs >= 1 && forMs <= PROFILE_MAX_MS)) throw new SeqError('INVALID_ARGUMENT', `forMs must be in [1, ${PROFILE_MAX_MS}], got ${forMs}`);
     const finish = this.#begin('a CPU profile');
     const session = new Session();
@@ -195,15 +202,15 @@ export class Inspection {
   }
 
   /**
-   * All objects in memory: the text of a .heapsnapshot. The process stands still until it is made, and the next look may begin once the stream is
-   * closed. Throws INVALID_ARGUMENT when the heap is larger than `maxMb`, and RESOURCE_EXHAUSTED while another look is under way.
+   * Streams a .heapsnapshot. The process pauses while it is taken, and the profiler is busy until the stream closes.
+   * Throws INVALID_ARGUMENT if the heap exceeds `maxMb`, or RESOURCE_EXHAUSTED while another profile is running.
    */
   heapSnapshot({ maxMb }: { readonly maxMb: number }): Readable {
     const usedMb = Math.ceil(getHeapStatistics().used_heap_size / MB);
     if (usedMb > maxMb)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `the heap has ${usedMb} MB, more than maxMb=${maxMb}, and the process would stand still for long: ask for more if that may be`,
+        `the heap has ${usedMb} MB, more than maxMb=${maxMb}, and a snapshot would pause the process for a long time; increase maxMb if that is acceptable`,
       );
     const finish = this.#begin('a heap snapshot');
     try {
@@ -220,10 +227,11 @@ export class Inspection {
   }
 
   #begin(what: string): () => void {
-    if (this.#underWay !== undefined) throw new SeqError('RESOURCE_EXHAUSTED', `${this.#underWay} is under way, and there is one at a time`);
-    this.#underWay = what;
+    if (this.#inProgress !== undefined)
+      throw new SeqError('RESOURCE_EXHAUSTED', `${this.#inProgress} is in progress, and only one can run at a time`);
+    this.#inProgress = what;
     return () => {
-      this.#underWay = undefined;
+      this.#inProgress = undefined;
     };
   }
 }

@@ -4,11 +4,11 @@ import { SeqError, show } from '../base/errors.js';
 const RANKS = { debug: 0, info: 1, warn: 2, error: 3, fatal: 4 } as const;
 export type LogLevel = keyof typeof RANKS;
 
-/** What a log can be set to, from the most talkative to the most silent. `fatal` is always written. */
+/** The selectable log levels, from most to least verbose. `fatal` lines are always written. */
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const satisfies readonly LogLevel[];
 
-/** The longest that a level may be set for before it goes back, in ms. Without a time it stays until the process ends. */
-export const LEVEL_FOR_MAX_MS = 86_400_000;
+/** The maximum duration of a temporary log level. */
+export const OVERRIDE_MAX_MS = 86_400_000;
 
 /** Throws INVALID_ARGUMENT. `what` names the value in the message. */
 export function parseLogLevel(value: unknown, what: string): LogLevel {
@@ -17,14 +17,13 @@ export function parseLogLevel(value: unknown, what: string): LogLevel {
   return level;
 }
 
-/** Which lines of a log are written. It can be changed while the process runs, for good or for a while. */
+/** The current log level. It can be changed at run time, temporarily or until the process exits. */
 export class LogThreshold {
   readonly #clock: Clock;
-  /** The level that it goes back to. */
   readonly #usual: LogLevel;
   #level: LogLevel;
   #untilMs: number | undefined;
-  #cancelReturn: () => void = () => undefined;
+  #cancelRevert: () => void = () => undefined;
 
   constructor({ level, clock }: { readonly level: LogLevel; readonly clock: Clock }) {
     this.#clock = clock;
@@ -32,17 +31,17 @@ export class LogThreshold {
     this.#level = level;
   }
 
-  /** Lines below it are dropped. */
+  /** Lines below this log level are dropped. */
   get level(): LogLevel {
     return this.#level;
   }
 
-  /** What the process was started with, and goes back to. */
+  /** The log level at startup, to which a temporary change reverts. */
   get usual(): LogLevel {
     return this.#usual;
   }
 
-  /** How long the level stays yet, in ms; undefined: for good. */
+  /** The time until the log level reverts. `undefined` if it does not. */
   get leftMs(): number | undefined {
     return this.#untilMs === undefined ? undefined : Math.max(0, this.#untilMs - this.#clock.nowMs());
   }
@@ -51,13 +50,13 @@ export class LogThreshold {
     return RANKS[level] >= RANKS[this.#level];
   }
 
-  /** `forMs`: then it goes back to what the process was started with. Undefined: never. Throws INVALID_ARGUMENT when it is too long or none. */
+  /** Sets the log level, reverting after `forMs` if given. Throws INVALID_ARGUMENT if `forMs` is out of range. */
   set(level: LogLevel, forMs?: number): void {
-    if (forMs !== undefined && !(forMs >= 1 && forMs <= LEVEL_FOR_MAX_MS))
-      throw new SeqError('INVALID_ARGUMENT', `a level is set for 1 to ${LEVEL_FOR_MAX_MS} ms, got ${forMs}`);
-    this.#cancelReturn();
+    if (forMs !== undefined && !(forMs >= 1 && forMs <= OVERRIDE_MAX_MS))
+      throw new SeqError('INVALID_ARGUMENT', `a log level can be set for 1 to ${OVERRIDE_MAX_MS} ms, got ${forMs}`);
+    this.#cancelRevert();
     this.#untilMs = forMs === undefined ? undefined : this.#clock.nowMs() + forMs;
-    this.#cancelReturn = forMs === undefined ? () => undefined : this.#clock.after(forMs, () => this.set(this.#usual));
+    this.#cancelRevert = forMs === undefined ? () => undefined : this.#clock.after(forMs, () => this.set(this.#usual));
     this.#level = level;
   }
 }

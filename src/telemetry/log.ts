@@ -7,25 +7,31 @@ import type { LogLevel, LogThreshold } from './log-level.js';
 export type { LogLevel } from './log-level.js';
 
 const STDERR = 2;
-/** The component of what is said of the process itself. */
+/** The component of lines about the process itself. */
 const PROCESS = 'process';
+
+/** Deeper fields are truncated. Events are flat, so deep nesting is a mistake and may be a cycle. */
+const DEPTH_MAX = 5;
+/** A full pipe is retried for a limited time, so a slow reader gets every line and a stuck reader cannot block the node. */
+const BUSY_PAUSE_MS = 10;
+const BUSY_PAUSES_MAX = 20;
 
 /** One line per state change: level, time, node, component, event, the event's own fields, msg. */
 export interface Log {
-  /** `event` names the change as code does ('maxSeqRaised'); `fields` may hold bigints and errors. Never throws, never waits. */
+  /** `event` is an identifier such as 'maxSeqRaised'. `fields` may hold bigints and errors. Synchronous; never throws. */
   write(level: LogLevel, event: string, fields?: object): void;
-  /** The same log with another `component` field. */
+  /** Returns a view of this log with a different `component` field. */
   component(name: string): Log;
 }
 
-export interface LogOptions {
+interface LogOptions {
   /** The node's name in its configuration. */
   readonly node: string;
-  /** Says which lines are dropped. */
+  /** Decides which lines are written. */
   readonly threshold: Pick<LogThreshold, 'isWritten'>;
-  /** Where lines go. Default: standard error (LogSink). */
+  /** The destination. Defaults to a LogSink on standard error. */
   readonly sink?: { write(line: string): void };
-  /** Hears how many lines could not be written, once they can be again. */
+  /** Called with the number of lost lines once writing works again. */
   readonly onLost?: (count: number) => void;
 }
 
@@ -33,7 +39,7 @@ export function createLog(options: LogOptions): Log {
   const sink = options.sink ?? new LogSink({ fd: STDERR, onLost: options.onLost ?? (() => undefined) });
   const logger = pino(
     {
-      // The threshold decides, and it can change.
+      // Let everything through pino, because the adjustable threshold does the filtering.
       level: 'debug',
       base: { node: options.node },
       timestamp: stdTimeFunctions.isoTime,
@@ -45,8 +51,8 @@ export function createLog(options: LogOptions): Log {
 }
 
 /**
- * An observer that writes each event of a union as one line; `type` becomes `event`.
- * `levels` names the events that are not worth 'info', or worth more.
+ * Returns an observer that logs each event as one line, with `type` renamed to `event`. `levels` overrides the default
+ * log level, 'info'.
  */
 export function eventLogger<Event extends { readonly type: string }>(
   log: Log,
@@ -59,35 +65,32 @@ export function eventLogger<Event extends { readonly type: string }>(
   };
 }
 
-/** Each component is a child of the root, not of another component: a line has one. */
+/** Derives every component from the root logger, so that a line has only one `component` field. */
 function logOf(root: Logger, component: string, threshold: LogOptions['threshold']): Log {
   const logger = root.child({ component });
   return {
     write: (level, event, fields = {}) => {
-      if (threshold.isWritten(level)) logger[level]({ event, ...(plain(fields) as object) }, sentenceOf(event));
+      if (threshold.isWritten(level)) logger[level]({ event, ...(serialize(fields) as object) }, sentenceOf(event));
     },
     component: (name) => logOf(root, name, threshold),
   };
 }
 
-/** How deep a field may nest before it is cut: an event is flat, so deeper is a mistake and must not loop. */
-const DEPTH_MAX = 5;
-
-/** pino prints a bigint as a bare number, and a reader would lose its last digits above 2^53: so it becomes text. */
-function plain(value: unknown, depth = 0): unknown {
+/** Converts bigints to strings. pino would print bare numbers, which JSON parsers round above 2^53. */
+function serialize(value: unknown, depth = 0): unknown {
   if (typeof value === 'bigint') return value.toString();
-  if (value instanceof Error) return plainError(value, depth);
+  if (value instanceof Error) return serializeError(value, depth);
   if (typeof value !== 'object' || value === null) return value;
   if (depth >= DEPTH_MAX) return '...';
-  if (Array.isArray(value)) return value.map((item) => plain(item, depth + 1));
-  // An epoch has 64 bits on the wire, and is text in every other JSON, however small it is in here.
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, key === 'epoch' ? String(item) : plain(item, depth + 1)]));
+  if (Array.isArray(value)) return value.map((item) => serialize(item, depth + 1));
+  // An epoch is a number here but has 64 bits on the wire, so it is a string in all JSON output.
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, key === 'epoch' ? String(item) : serialize(item, depth + 1)]));
 }
 
-function plainError(error: Error, depth: number): object {
+function serializeError(error: Error, depth: number): object {
   const code = 'code' in error ? { code: error.code } : {};
-  const cause = error.cause === undefined || depth >= DEPTH_MAX ? {} : { cause: plain(error.cause, depth + 1) };
-  // The stack belongs to a bug; an expected outcome has a code and a sentence instead.
+  const cause = error.cause === undefined || depth >= DEPTH_MAX ? {} : { cause: serialize(error.cause, depth + 1) };
+  // Only bugs get a stack trace. An expected error has a code and a message.
   const stack = 'code' in error ? {} : { stack: error.stack };
   return { name: error.name, ...code, message: error.message, ...cause, ...stack };
 }
@@ -97,26 +100,22 @@ function sentenceOf(event: string): string {
   return event.replaceAll(/([a-z0-9])([A-Z])/g, '$1 $2').toLowerCase();
 }
 
-/** How long a full pipe is waited for, in ms: a reader that is only slow gets every line, one that has stopped reading stops nobody. */
-const BUSY_PAUSE_MS = 10;
-const BUSY_PAUSES_MAX = 20;
-
-export interface LogSinkOptions {
-  /** The file descriptor. */
+interface LogSinkOptions {
   readonly fd: number;
-  /** Hears how many lines were lost, once lines can be written again. */
+  /** Called with the number of lost lines once writing works again. */
   readonly onLost: (count: number) => void;
 }
 
 /**
- * Writes lines before it returns, so that the last one before an exit is not lost. Never throws: with a full disk under the log, a terminal that was
- * closed or a pipe that nobody reads, lines are lost and the service goes on. Not pino's own destination, whose flush after a fatal line never returns
- * while the disk is full: a process that must end would hang.
+ * Writes lines synchronously, so that the last line before an exit is not lost. Never throws: on a full disk, closed
+ * terminal or unread pipe it drops lines and the service continues.
+ *
+ * pino's own destination is unsuitable: its flush after a fatal line hangs while the disk is full.
  */
 export class LogSink {
   readonly #options: LogSinkOptions;
   #lostCount = 0;
-  /** The last line was cut off in its middle. */
+  /** The last line was only partly written. */
   #isTorn = false;
   #pausesLeft = BUSY_PAUSES_MAX;
 

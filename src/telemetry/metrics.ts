@@ -3,18 +3,18 @@ import { nextTurn } from '../base/clock.js';
 import { eventLoopActiveMs } from '../base/event-loop.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
 
-/** Gauges of prom-client that end in `_total`, which only a counter may; the same figures come by type without it. */
+/** prom-client's gauges that end in `_total`, a suffix reserved for counters. Its per-type gauges have the same data. */
 const MISNAMED = ['nodejs_active_handles_total', 'nodejs_active_requests_total', 'nodejs_active_resources_total'];
 
-/** A page has about a hundred, which take some ms together; with one in each turn a busy node would be late with it. */
+/** A scrape renders about a hundred metrics in a few ms. At one metric per turn, a busy node would respond too late. */
 const METRICS_PER_TURN = 4;
 
 /**
- * A counter with one label. Its values are a set fixed in the code: never a uid, a section, an address or the text of an
- * error, for each new value is a series that is kept for ever.
+ * A counter with one label whose values are fixed in the code. Never use a uid, section, address or error text as a
+ * value, because each new value creates a permanent series.
  */
 export interface Counts<Value extends string> {
-  /** `by` is at least 0. */
+  /** `by` must not be negative. */
   add(value: Value, by: number): void;
 }
 
@@ -26,24 +26,32 @@ export interface Distribution {
   observe(value: number): void;
 }
 
-export interface CounterRow {
+interface CounterRow {
   readonly labels: Readonly<Record<string, string>>;
   readonly count: number;
 }
 
+/** The histogram of one set of labels. */
+export interface HistogramRow {
+  readonly labels: Readonly<Record<string, string>>;
+  /** The non-cumulative count of each bucket, plus a last count for values above all bounds. */
+  readonly counts: Readonly<Float64Array>;
+  readonly sum: number;
+}
+
 /**
- * The metrics of one process, in a registry of their own. Names carry base units (seconds, never ms), and `_total` on
- * counters only. What the node counts by itself stays a plain number there and is read when someone asks.
+ * The metrics registry of one process. Names use base units (seconds, never ms), and only counters end in `_total`.
+ * Stats that a node keeps itself stay plain numbers and are read at scrape time.
  */
 export class Metrics {
   readonly #registry = new Registry();
 
-  /** `version` is the program's. Without `hasProcess` the page says nothing of the process and of Node (for tests). */
+  /** `version` is the program version. Tests set `hasProcess` to false to omit the process and Node metrics. */
   constructor(options: { readonly version: string; readonly hasProcess?: boolean }) {
     const { version, hasProcess = true } = options;
     new Gauge({
       name: 'seqsvr_build_info',
-      help: 'Always 1; the labels say which program this is.',
+      help: 'Always 1. The labels give the seqsvr and Node versions.',
       labelNames: ['version', 'node'],
       registers: [this.#registry],
     }).set({ version, node: process.version }, 1);
@@ -51,7 +59,7 @@ export class Metrics {
     collectDefaultMetrics({ register: this.#registry });
     this.counterOf(
       'seqsvr_eventloop_active_seconds_total',
-      'Time that the event loop was busy and not waiting: its rate is the share of one core that is used up.',
+      'Time that the event loop was busy. Its rate is the utilization of one core.',
       () => eventLoopActiveMs() / 1000,
     );
     for (const name of MISNAMED) this.#registry.removeSingleMetric(name);
@@ -61,23 +69,23 @@ export class Metrics {
     return this.#registry.contentType;
   }
 
-  /** The page in Prometheus' text format, read now: a few metrics in each turn, so that whoever else is served waits for those alone. */
+  /** Renders the Prometheus text format, a few metrics per turn so that a scrape delays other requests only briefly. */
   async render(): Promise<string> {
     const names = this.#registry.getMetricsAsArray().map(({ name }) => name);
-    const shown: string[] = [];
+    const rendered: string[] = [];
     for (const [index, name] of names.entries()) {
       if (index > 0 && index % METRICS_PER_TURN === 0) await new Promise<void>((resolve) => nextTurn(resolve));
-      shown.push(await this.#registry.getSingleMetricAsString(name));
+      rendered.push(await this.#registry.getSingleMetricAsString(name));
     }
-    return `${shown.join('\n\n')}\n`;
+    return `${rendered.join('\n\n')}\n`;
   }
 
-  /** A value that goes up and down; `read` is called for each page, at once. */
+  /** Adds a gauge. `read` is called synchronously on each scrape. */
   gauge(name: string, help: string, read: () => number): void {
     const gauge: Gauge = new Gauge({ name, help, registers: [this.#registry], collect: () => gauge.set(read()) });
   }
 
-  /** Gauges that are read together, and take a while: `help` by name. `read` is called once for each page, with the first of them. */
+  /** Adds gauges that share one slow `read`, called once per scrape. `help` maps each name to its help text. */
   gaugesTogether<Name extends string>(help: Readonly<Record<Name, string>>, read: () => Promise<Readonly<Record<Name, number>>>): void {
     const gauges = new Map<string, Gauge>();
     const collect = async (): Promise<void> => {
@@ -88,7 +96,7 @@ export class Metrics {
     }
   }
 
-  /** As `gauge`, one for each value of one label: a set that the code bounds. What is in it no more is not shown. */
+  /** Adds a gauge with one label, whose values must be a bounded set. Values that `read` no longer returns disappear. */
   gaugesOf(name: string, help: string, label: string, read: () => Readonly<Record<string, number>>): void {
     const gauge: Gauge = new Gauge({
       name,
@@ -102,7 +110,7 @@ export class Metrics {
     });
   }
 
-  /** A number that the node counts itself; `read` is called for each page, at once, and never gives less than before. */
+  /** Adds a counter that the node keeps itself. `read` is called synchronously on each scrape and must never decrease. */
   counterOf(name: string, help: string, read: () => number): void {
     const counter: Counter = new Counter({
       name,
@@ -115,7 +123,7 @@ export class Metrics {
     });
   }
 
-  /** As `counterOf`, one number for each value of one label: a set that the code bounds. */
+  /** Adds a counter that is read on each scrape and has one label, whose values must be a bounded set. */
   countersOf(name: string, help: string, label: string, read: () => Readonly<Record<string, number>>): void {
     const counter: Counter = new Counter({
       name,
@@ -129,7 +137,7 @@ export class Metrics {
     });
   }
 
-  /** As `counterOf`, one number for each row of labels that `read` gives: a set that the code bounds. */
+  /** Adds a counter that is read on each scrape and has several labels, whose values must be a bounded set. */
   countersBy(name: string, help: string, labelNames: readonly string[], read: () => readonly CounterRow[]): void {
     const counter: Counter = new Counter({
       name,
@@ -143,9 +151,9 @@ export class Metrics {
     });
   }
 
-  /** A histogram for each row of labels, whose numbers the node keeps itself; `read` is called for each page, at once. */
+  /** Adds labelled histograms whose counts the node keeps itself. `read` is called synchronously on each scrape. */
   histogramsOf(name: string, help: string, bounds: readonly number[], read: () => readonly HistogramRow[]): void {
-    this.#registry.registerMetric(new ReadHistogram({ name, help, bounds, read }));
+    this.#registry.registerMetric(new ScrapedHistogram({ name, help, bounds, read }));
   }
 
   counter(name: string, help: string): Meter {
@@ -153,7 +161,7 @@ export class Metrics {
     return { add: (by) => counter.inc(by) };
   }
 
-  /** A counter for each of `values`, all of them on the page from the start, so that a rate is right from the first event on. */
+  /** Adds a counter with one label. Every value starts at 0, so that rates include the first event. */
   counterBy<Value extends string>(name: string, help: string, by: { readonly label: string; readonly values: readonly Value[] }): Counts<Value> {
     const counter = new Counter({ name, help, labelNames: [by.label], registers: [this.#registry] });
     for (const value of by.values) counter.inc({ [by.label]: value }, 0);
@@ -165,44 +173,39 @@ export class Metrics {
   }
 }
 
-/** A fact as Prometheus has it. */
-export function bit(fact: boolean): number {
-  return fact ? 1 : 0;
+/** Converts a boolean to a metric value. */
+export function bit(value: boolean): number {
+  return value ? 1 : 0;
 }
 
-/** What is counted for one set of labels. */
-export interface HistogramRow {
-  readonly labels: Readonly<Record<string, string>>;
-  /** By bucket, not added up, and one more than there are bounds: above them all. */
-  readonly counts: Readonly<Float64Array>;
-  readonly sum: number;
-}
-
-export interface ReadHistogramOptions {
+interface ScrapedHistogramOptions {
   readonly name: string;
   readonly help: string;
-  /** The upper bounds of its buckets, ascending. */
+  /** The upper bounds of the buckets, ascending. */
   readonly bounds: readonly number[];
   readonly read: () => readonly HistogramRow[];
 }
 
-/** A histogram whose numbers are kept elsewhere and read for each page. prom-client's own takes observations one by one, and makes objects for each. */
-export class ReadHistogram extends Histogram {
-  readonly #options: ReadHistogramOptions;
+/**
+ * A histogram whose counts are kept elsewhere and read on each scrape. prom-client's own histogram allocates objects
+ * for every observation.
+ */
+class ScrapedHistogram extends Histogram {
+  readonly #options: ScrapedHistogramOptions;
 
-  constructor(options: ReadHistogramOptions) {
+  constructor(options: ScrapedHistogramOptions) {
     super({ name: options.name, help: options.help, registers: [] });
     this.#options = options;
   }
 
-  /** What the registry asks for a page, and what get() is made of; prom-client has it in every histogram, but not in its types. */
+  /** Overrides the method that the registry and get() call. prom-client omits it from its type declarations. */
   getForPromString(): Promise<object> {
     const { name, help, bounds, read } = this.#options;
     const values = read().flatMap(({ labels, counts, sum }) => {
       let total = 0;
-      const buckets = [...counts].map((count, at) => {
+      const buckets = [...counts].map((count, index) => {
         total += count;
-        return { metricName: `${name}_bucket`, labels: { ...labels, le: at < bounds.length ? String(bounds[at]) : '+Inf' }, value: total };
+        return { metricName: `${name}_bucket`, labels: { ...labels, le: index < bounds.length ? String(bounds[index]) : '+Inf' }, value: total };
       });
       return [...buckets, { metricName: `${name}_sum`, labels, value: sum }, { metricName: `${name}_count`, labels, value: total }];
     });

@@ -3,10 +3,10 @@ import type { RoutingTable } from '../model/routing.js';
 import { tableToWire } from '../rpc/codec/model.js';
 import * as common from '../rpc/gen/seqsvr/v1/common.js';
 import type { MethodCounts } from '../rpc/server/method-stats.js';
-import { NO_FIGURES, type ServerFigures } from '../rpc/server/server.js';
+import { NO_SERVER_STATS, type ServerStats } from '../rpc/server/server.js';
 import type { Metrics } from './metrics.js';
 
-/** gRPC's status codes by number, as go-grpc-prometheus names them: dashboards that exist read these metrics. */
+/** The gRPC status names by code, spelled as in go-grpc-prometheus so that existing dashboards work. */
 const CODE_NAMES = [
   'OK',
   'Canceled',
@@ -28,30 +28,26 @@ const CODE_NAMES = [
 ] as const;
 const METHOD_LABELS = ['grpc_type', 'grpc_service', 'grpc_method'] as const;
 
-/** Rate, errors and duration by method, under the names that everybody uses. `read`: every method that is served; none until the node serves. */
+/** Adds rate, errors and duration per method, under the conventional names. `read` is empty until the node serves. */
 export function addCallMetrics(metrics: Metrics, read: () => readonly MethodCounts[]): void {
-  metrics.countersBy('grpc_server_started_total', 'Calls and streams that began.', METHOD_LABELS, () =>
+  metrics.countersBy('grpc_server_started_total', 'Calls and streams started.', METHOD_LABELS, () =>
     read().map((counts) => ({ labels: labelsOf(counts), count: counts.startedCount })),
   );
-  metrics.countersBy(
-    'grpc_server_handled_total',
-    'Calls and streams that are over, by the status they ended with.',
-    [...METHOD_LABELS, 'grpc_code'],
-    () =>
-      read().flatMap((counts) =>
-        CODE_NAMES.map((name, code) => ({ labels: { ...labelsOf(counts), grpc_code: name }, count: counts.codeCounts[code] ?? 0 })).filter(
-          // OK is there from the start, so that a rate of errors can be divided by something.
-          ({ labels, count }) => count > 0 || labels.grpc_code === 'OK',
-        ),
+  metrics.countersBy('grpc_server_handled_total', 'Calls and streams completed, by status code.', [...METHOD_LABELS, 'grpc_code'], () =>
+    read().flatMap((counts) =>
+      CODE_NAMES.map((name, code) => ({ labels: { ...labelsOf(counts), grpc_code: name }, count: counts.codeCounts[code] ?? 0 })).filter(
+        // OK is always present, so that an error ratio has a denominator.
+        ({ labels, count }) => count > 0 || labels.grpc_code === 'OK',
       ),
+    ),
   );
   metrics.histogramsOf(
     'grpc_server_handling_seconds',
-    'Time from the headers of a call to its status; a stream takes as long as it is open.',
+    'Time from receiving the headers of a call to sending its status. For a stream, this is its lifetime.',
     DURATION_BUCKETS,
     () =>
       read()
-        // Many methods are for operators only: eighteen buckets of nothing for each are no news.
+        // Skip unused methods. Many are only for operators, and each would add eighteen empty buckets.
         .filter(({ durationCounts }) => durationCounts.some((count) => count > 0))
         .map((counts) => ({ labels: labelsOf(counts), counts: counts.durationCounts, sum: counts.durationSumMs / 1000 })),
   );
@@ -61,34 +57,39 @@ function labelsOf({ type, service, method }: MethodCounts): Record<(typeof METHO
   return { grpc_type: type, grpc_service: service, grpc_method: method };
 }
 
-/** The metrics of `rpc/server/connection-limiter.ts` and `rpc/server/call-limiter.ts`. `read` gives undefined until the node serves: everything is 0 then. */
-export function addGateMetrics(metrics: Metrics, read: () => ServerFigures | undefined): void {
-  metrics.gauge('seqsvr_connections_open', 'Connections to the gRPC ports that are open.', () => (read() ?? NO_FIGURES).connections.openCount);
-  metrics.countersOf('seqsvr_connections_refused_total', 'Connections to the gRPC ports that were cut, by reason.', 'reason', () => {
-    const { refusedCount, silentCount, strangerCount, faultyCount, expiredCount } = (read() ?? NO_FIGURES).connections;
-    return { too_many: refusedCount, silent: silentCount, not_http2: strangerCount, faults: faultyCount, expired: expiredCount };
-  });
-  metrics.gauge('seqsvr_calls_open', 'Calls and streams that are open.', () => (read() ?? NO_FIGURES).calls.openCount);
-  metrics.countersOf('seqsvr_calls_refused_total', 'Calls that were ended before a handler saw them, by reason.', 'reason', () => {
-    const { refusedCount, unfinishedCount, compressedCount, deniedCount } = (read() ?? NO_FIGURES).calls;
+/** Adds the metrics of the connection and call limiters. They are 0 until the node serves and `read` returns stats. */
+export function addLimiterMetrics(metrics: Metrics, read: () => ServerStats | undefined): void {
+  metrics.gauge('seqsvr_connections_open', 'Open connections to the gRPC ports.', () => (read() ?? NO_SERVER_STATS).connections.openCount);
+  metrics.countersOf(
+    'seqsvr_connections_refused_total',
+    'Connections to the gRPC ports that the server rejected or closed, by reason.',
+    'reason',
+    () => {
+      const { refusedCount, silentCount, wrongProtocolCount, faultyCount, expiredCount } = (read() ?? NO_SERVER_STATS).connections;
+      return { too_many: refusedCount, silent: silentCount, not_http2: wrongProtocolCount, faults: faultyCount, expired: expiredCount };
+    },
+  );
+  metrics.gauge('seqsvr_calls_open', 'Open calls and streams.', () => (read() ?? NO_SERVER_STATS).calls.openCount);
+  metrics.countersOf('seqsvr_calls_refused_total', 'Calls rejected before they reached a handler, by reason.', 'reason', () => {
+    const { refusedCount, unfinishedCount, compressedCount, deniedCount } = (read() ?? NO_SERVER_STATS).calls;
     return { too_many: refusedCount, unfinished: unfinishedCount, compressed: compressedCount, denied: deniedCount };
   });
 }
 
-/** `read`: the seconds that are left of each certificate that a node has, by where it counts. Nothing where it speaks plain. */
+/** `read` returns the seconds until each certificate expires, by label. It is empty if TLS is disabled. */
 export function addCertificateMetrics(metrics: Metrics, read: () => Readonly<Record<string, number>>): void {
   metrics.gaugesOf(
     'seqsvr_certificate_left_seconds',
-    'Seconds until a certificate ends: its own on each port, and of the roots there the one that ends first; below 0: it has ended.',
+    "Seconds until expiry of the node's certificate on each port, and of the CA that expires first. Negative after expiry.",
     'certificate',
     read,
   );
 }
 
-/** How large the table is that callers get. A table never changes, so each is measured once, for the first page that shows it. */
-export function addRouteMetrics(metrics: Metrics, read: () => RoutingTable | undefined): void {
+/** Adds the encoded size of the routing table. Tables are immutable, so each is measured once, on its first scrape. */
+export function addRoutingMetrics(metrics: Metrics, read: () => RoutingTable | undefined): void {
   let measured: { readonly table: RoutingTable; readonly bytes: number } | undefined;
-  metrics.gauge('seqsvr_route_table_bytes', 'Bytes of the whole routing table on the wire. 0: none is known.', () => {
+  metrics.gauge('seqsvr_route_table_bytes', 'Encoded size of the whole routing table, or 0 if no table is known.', () => {
     const table = read();
     if (table === undefined) return 0;
     if (measured?.table !== table) measured = { table, bytes: common.RoutingTable.encode(tableToWire(table)).finish().length };

@@ -1,17 +1,54 @@
 import { type Fault, type Operation, operationToLine, type Violation } from './history.js';
 
-/** Violations that are drawn; all others are only counted. */
+/** The maximum number of violations drawn. The rest are only counted. */
 const DRAWN_MAX = 5;
+/** The maximum number of operations drawn per violation, which keeps the page responsive. */
+export const OPERATIONS_MAX = 400;
+const FAULTS_MAX = 50;
+/** Longer names and errors are truncated. */
+const NAME_MAX = 40;
+const ERROR_MAX = 300;
+const CHARACTER_PX = 7;
 const COLUMN_PX = 26;
-const LANE_PX = 26;
+const ROW_PX = 26;
 const NAMES_PX = 120;
 const HEAD_PX = 44;
-/** A time is written above every so many columns. */
-const TICK_EVERY = 4;
+/** The number of columns between time labels. */
+const LABEL_EVERY = 4;
+
+/** An operation drawn as a bar across the zero-based columns [from, to]. */
+interface Bar {
+  readonly operation: Operation;
+  readonly row: number;
+  readonly from: number;
+  readonly to: number;
+  readonly role: 'operation' | 'earlier' | undefined;
+}
+
+interface Band {
+  readonly fault: Fault;
+  readonly from: number;
+  readonly to: number;
+}
 
 /**
- * A page that shows violations of a history in time: each with the operations of its uid around it, a lane for each client, its pair in red, and what was
- * done to the cluster behind them. One file of its own: it loads nothing.
+ * The layout of one violation's timeline. Each column is a time at which an operation began or ended. Columns are
+ * ordered but not to scale, so that even brief overlaps are visible.
+ */
+interface TimelineWindow {
+  readonly bars: readonly Bar[];
+  readonly bands: readonly Band[];
+  /** The time of each column, in ns. */
+  readonly columns: readonly number[];
+  /** The client of each row. Concurrent calls of one client get separate rows. */
+  readonly rows: readonly string[];
+  /** Operations of the uid that are not drawn. */
+  readonly leftOutCount: number;
+}
+
+/**
+ * Renders violations as a self-contained HTML page. Each timeline shows the surrounding operations of the uid with one
+ * row per client, the conflicting pair in red, and the injected faults in the background.
  */
 export function timelineHtml(options: {
   readonly title: string;
@@ -33,7 +70,7 @@ export function timelineHtml(options: {
 </head>
 <body>
 <h1>${escaped(title)}</h1>
-<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; only the uid of the violation is drawn, for no other can explain it.
+<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; only the uid of the violation is drawn, because uids are independent.
 Hover over a bar for its call and its outcome.</p>
 <p class="key">${LEGEND}</p>
 <ol>${drawn.map(({ kind, uid, why }, index) => `<li><a href="#v${index + 1}-operation">${escaped(`${kind}: uid ${uid}: ${why}`)}</a></li>`).join('')}</ol>
@@ -54,7 +91,7 @@ svg text{font:11px ui-monospace,monospace;fill:#1c2128}
 rect.bar{stroke:#57606a;stroke-width:.7}
 rect.operation,rect.earlier{stroke:#cf222e;stroke-width:3}
 rect.operation{fill:#ffb3b0}rect.earlier{fill:#ffd8d6}
-.fault{fill:#8250df;fill-opacity:.12}.lane{stroke:#eaeef2}.tick{fill:#6e7781}
+.fault{fill:#8250df;fill-opacity:.12}.row{stroke:#eaeef2}.tick{fill:#6e7781}
 .key span{padding:.1em .5em;margin-right:.5em;border:1px solid #57606a}`;
 
 const LEGEND = (
@@ -83,39 +120,35 @@ ${faults === '' ? '' : `<ul>${faults}</ul>`}
 </section>`;
 }
 
-function drawing(number: number, { bars, bands, columns, lanes }: TimelineWindow): string {
+function drawing(number: number, { bars, bands, columns, rows }: TimelineWindow): string {
   const width = NAMES_PX + (columns.length + 1) * COLUMN_PX;
-  const height = HEAD_PX + lanes.length * LANE_PX;
+  const height = HEAD_PX + rows.length * ROW_PX;
   const shades = bands.map(
     ({ fault, from, to }) =>
       `<g><title>${escaped(`${fault.fault}, ${timesOf(fault.fromNs, fault.toNs)}`)}</title>` +
       `<rect class="fault" x="${xOf(from)}" y="0" width="${(to - from + 1) * COLUMN_PX}" height="${height}"/>` +
       `<text x="${xOf(from) + 2}" y="12">${escaped(fault.fault.slice(0, NAME_MAX))}</text></g>`,
   );
-  const names = lanes.map(
-    (client, lane) =>
-      `<line class="lane" x1="0" x2="${width}" y1="${yOf(lane)}" y2="${yOf(lane)}"/><text x="4" y="${yOf(lane) + LANE_PX - 9}">${escaped(client.slice(0, NAME_MAX))}</text>`,
+  const names = rows.map(
+    (client, row) =>
+      `<line class="row" x1="0" x2="${width}" y1="${yOf(row)}" y2="${yOf(row)}"/><text x="4" y="${yOf(row) + ROW_PX - 9}">${escaped(client.slice(0, NAME_MAX))}</text>`,
   );
-  const ticks = columns.flatMap((time, column) =>
-    column % TICK_EVERY === 0 ? [`<text class="tick" x="${xOf(column)}" y="${HEAD_PX - 8}">${msOf(time)}</text>`] : [],
+  const timeLabels = columns.flatMap((time, column) =>
+    column % LABEL_EVERY === 0 ? [`<text class="tick" x="${xOf(column)}" y="${HEAD_PX - 8}">${msOf(time)}</text>`] : [],
   );
-  return `<svg width="${width}" height="${height}" role="img">${[...shades, ...names, ...ticks, ...bars.map((bar) => barOf(number, bar))].join('\n')}</svg>`;
+  return `<svg width="${width}" height="${height}" role="img">${[...shades, ...names, ...timeLabels, ...bars.map((bar) => barOf(number, bar))].join('\n')}</svg>`;
 }
 
-const NAME_MAX = 40;
-
-function barOf(number: number, { operation, lane, from, to, role }: Bar): string {
+function barOf(number: number, { operation, row, from, to, role }: Bar): string {
   const id = role === undefined ? '' : ` id="v${number}-${role}"`;
   const width = Math.max(1, to - from) * COLUMN_PX - 3;
   const label = labelOf(operation);
-  const shown = label.length * CHARACTER_PX > width ? '' : `<text x="${xOf(from) + 4}" y="${yOf(lane) + LANE_PX - 9}">${escaped(label)}</text>`;
+  const shown = label.length * CHARACTER_PX > width ? '' : `<text x="${xOf(from) + 4}" y="${yOf(row) + ROW_PX - 9}">${escaped(label)}</text>`;
   return (
     `<g><title>${escaped(tooltipOf(operation))}</title>` +
-    `<rect${id} class="bar ${operation.outcome.type} ${role ?? ''}" x="${xOf(from)}" y="${yOf(lane) + 3}" width="${width}" height="${LANE_PX - 6}" rx="3"/>${shown}</g>`
+    `<rect${id} class="bar ${operation.outcome.type} ${role ?? ''}" x="${xOf(from)}" y="${yOf(row) + 3}" width="${width}" height="${ROW_PX - 6}" rx="3"/>${shown}</g>`
   );
 }
-
-const CHARACTER_PX = 7;
 
 function labelOf({ call, outcome }: Operation): string {
   if (outcome.type === 'numbers') return outcome.first === outcome.last ? `${outcome.last}` : `${outcome.first}..${outcome.last}`;
@@ -128,8 +161,6 @@ function tooltipOf(operation: Operation): string {
   const asked = call === 'next' ? `next(${uid}, ${count})` : call === 'advance' ? `advance(${uid}, ${to})` : `current(${uid})`;
   return `#${id} ${client}: ${asked}\n${answerOf(outcome)}\n${timesOf(invokedNs, returnedNs)}`;
 }
-
-const ERROR_MAX = 300;
 
 function answerOf(outcome: Operation['outcome']): string {
   if (outcome.type === 'numbers') return `numbers ${outcome.first}..${outcome.last}`;
@@ -149,49 +180,15 @@ function xOf(column: number): number {
   return NAMES_PX + column * COLUMN_PX;
 }
 
-function yOf(lane: number): number {
-  return HEAD_PX + lane * LANE_PX;
+function yOf(row: number): number {
+  return HEAD_PX + row * ROW_PX;
 }
 
 const ENTITIES: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&quot;', "'": '&#39;' };
 
-/** Names and errors come from whoever wrote the file: none of it is markup. */
+/** Escapes HTML, because names and errors in a history file are untrusted. */
 function escaped(text: string): string {
   return text.replaceAll(/[&<>"']/g, (character) => ENTITIES[character] ?? '');
-}
-
-/** Operations drawn around a violation at most: a page that a browser scrolls easily. */
-export const OPERATIONS_MAX = 400;
-const FAULTS_MAX = 50;
-
-/** One operation as a bar. Columns are counted from 0; the bar takes [from, to]. */
-export interface Bar {
-  readonly operation: Operation;
-  readonly lane: number;
-  readonly from: number;
-  readonly to: number;
-  readonly role: 'operation' | 'earlier' | undefined;
-}
-
-export interface Band {
-  readonly fault: Fault;
-  readonly from: number;
-  readonly to: number;
-}
-
-/**
- * What is drawn of a violation: the operations of its uid around its pair. A column is one moment at which something began or ended, in order and not to
- * scale, so that what overlaps is seen however short it was.
- */
-export interface TimelineWindow {
-  readonly bars: readonly Bar[];
-  readonly bands: readonly Band[];
-  /** The time of each column, in ns. */
-  readonly columns: readonly number[];
-  /** The client of each lane; calls of one client that overlap have a lane each. */
-  readonly lanes: readonly string[];
-  /** Operations of the uid that are not drawn. */
-  readonly leftOutCount: number;
 }
 
 export function windowOf(violation: Violation, operations: readonly Operation[], faults: readonly Fault[]): TimelineWindow {
@@ -199,16 +196,16 @@ export function windowOf(violation: Violation, operations: readonly Operation[],
   const drawn = nearest(ofUid, violation);
   const columns = [...new Set(drawn.flatMap(({ invokedNs, returnedNs }) => [invokedNs, returnedNs]))].sort((one, other) => one - other);
   const columnOf = new Map(columns.map((time, column) => [time, column]));
-  const lanes: string[] = [];
+  const rows: string[] = [];
   const freeFrom: number[] = [];
   const bars = drawn.map((operation): Bar => {
     const [from, to] = [columnOf.get(operation.invokedNs) ?? 0, columnOf.get(operation.returnedNs) ?? 0];
-    let lane = lanes.findIndex((client, at) => client === operation.client && (freeFrom[at] ?? 0) <= from);
-    if (lane === -1) lane = lanes.push(operation.client) - 1;
-    freeFrom[lane] = Math.max(to, from + 1);
-    return { operation, lane, from, to, role: roleOf(operation, violation) };
+    let row = rows.findIndex((client, at) => client === operation.client && (freeFrom[at] ?? 0) <= from);
+    if (row === -1) row = rows.push(operation.client) - 1;
+    freeFrom[row] = Math.max(to, from + 1);
+    return { operation, row, from, to, role: roleOf(operation, violation) };
   });
-  return { ...sortedLanes(bars, lanes), bands: bandsOf(faults, columns), columns, leftOutCount: ofUid.length - drawn.length };
+  return { ...sortRows(bars, rows), bands: bandsOf(faults, columns), columns, leftOutCount: ofUid.length - drawn.length };
 }
 
 function roleOf(operation: Operation, violation: Violation): Bar['role'] {
@@ -216,7 +213,7 @@ function roleOf(operation: Operation, violation: Violation): Bar['role'] {
   return operation === violation.earlier ? 'earlier' : undefined;
 }
 
-/** The pair, and of the others those invoked nearest to either of them; by invocation. */
+/** Returns the conflicting pair and the operations closest to it in time, sorted by invocation. */
 function nearest(ofUid: readonly Operation[], { operation, earlier }: Violation): readonly Operation[] {
   const centres = [operation, ...(earlier === undefined ? [] : [earlier])];
   const distance = ({ invokedNs, returnedNs }: Operation): number =>
@@ -227,11 +224,11 @@ function nearest(ofUid: readonly Operation[], { operation, earlier }: Violation)
   return chosen.sort((one, other) => one.invokedNs - other.invokedNs);
 }
 
-/** Lanes of one client side by side, clients by name. */
-function sortedLanes(bars: readonly Bar[], lanes: readonly string[]): Pick<TimelineWindow, 'bars' | 'lanes'> {
-  const order = [...lanes.keys()].sort((one, other) => (lanes[one] ?? '').localeCompare(lanes[other] ?? '', 'en', { numeric: true }) || one - other);
-  const placeOf = new Map(order.map((lane, place) => [lane, place]));
-  return { bars: bars.map((bar) => ({ ...bar, lane: placeOf.get(bar.lane) ?? 0 })), lanes: order.map((lane) => lanes[lane] ?? '') };
+/** Sorts the rows by client name. */
+function sortRows(bars: readonly Bar[], rows: readonly string[]): Pick<TimelineWindow, 'bars' | 'rows'> {
+  const order = [...rows.keys()].sort((one, other) => (rows[one] ?? '').localeCompare(rows[other] ?? '', 'en', { numeric: true }) || one - other);
+  const indexOfRow = new Map(order.map((row, index) => [row, index]));
+  return { bars: bars.map((bar) => ({ ...bar, row: indexOfRow.get(bar.row) ?? 0 })), rows: order.map((row) => rows[row] ?? '') };
 }
 
 function bandsOf(faults: readonly Fault[], columns: readonly number[]): readonly Band[] {

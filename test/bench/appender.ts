@@ -6,8 +6,8 @@ interface Waiting {
 }
 
 /**
- * The least that a durable log can be: one synced put for all that came while the put before was under way (group
- * commit). No terms, no checks, nothing is ever read.
+ * A minimal durable log with group commit: one synced put for everything that arrived during the previous put. It has
+ * no terms, checks or reads.
  */
 export class Appender {
   readonly #database: ClassicLevel<string, Uint8Array>;
@@ -28,7 +28,7 @@ export class Appender {
     return new Appender(database, onSynced);
   }
 
-  /** A write is under way: what comes now waits for the next one. */
+  /** Whether a write is in progress. New entries wait for the next one. */
   get isWriting(): boolean {
     return this.#isWriting;
   }

@@ -9,18 +9,18 @@ const EXIT_LIMIT_MS = 10_000;
 type FromChild = { readonly type: 'ready'; readonly address: string } | { readonly type: 'syncs'; readonly count: number };
 type ToChild = { readonly type: 'syncs' };
 
-/** In the child: says that it serves, answers the parent, and ends with it. */
+/** Called in the child process. Reports readiness, replies to the parent and exits with it. */
 export function serveParent({ address, syncCount }: { readonly address: string; readonly syncCount: () => number }): void {
-  const tell = (message: FromChild): void => void process.send?.(message);
+  const report = (message: FromChild): void => void process.send?.(message);
   process.on('message', (message: ToChild) => {
-    if (message.type === 'syncs') tell({ type: 'syncs', count: syncCount() });
+    if (message.type === 'syncs') report({ type: 'syncs', count: syncCount() });
   });
   process.on('disconnect', () => process.exit(0));
   if (!process.connected) process.exit(0);
-  tell({ type: 'ready', address });
+  report({ type: 'ready', address });
 }
 
-/** A process of this folder, one script of it; it ends when this one does. */
+/** A child process that runs a script of this folder and exits with its parent. */
 export class Child {
   readonly #process: ChildProcess;
   readonly address: string;
@@ -30,7 +30,7 @@ export class Child {
     this.address = address;
   }
 
-  /** `script`: a file of this folder, without its ending. Resolves once it serves. */
+  /** `script` is a file name in this folder without its extension. Resolves once the child is serving. */
   static async start(script: string, args: readonly string[]): Promise<Child> {
     const child = fork(fileURLToPath(new URL(`${script}.js`, import.meta.url)), args);
     try {
@@ -60,7 +60,7 @@ function answerOf<Type extends FromChild['type']>(child: ChildProcess, type: Typ
     const onMessage = (message: FromChild): void => {
       if (message.type !== type) return;
       end();
-      // Its type was just looked at.
+      // The type was checked above.
       resolve(message as Extract<FromChild, { type: Type }>);
     };
     const onExit = (code: number | null): void => fail(`it ended with ${code}`);

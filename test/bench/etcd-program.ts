@@ -6,10 +6,10 @@ const PACKAGE = 'etcd-server';
 const DOWNLOAD_LIMIT_MS = 60_000;
 
 /**
- * etcd: the one of this machine, or Debian's, unpacked below `folder` without installing it (an installed one would be
- * started as a service). Undefined, with the reason told, when there is neither.
+ * Finds etcd on the PATH or unpacks Debian's package into `folder`; installing it would start a service. If both fail,
+ * logs the reason and returns `undefined`.
  */
-export function findEtcd(folder: string, tell: (line: string) => void): string | undefined {
+export function findEtcd(folder: string, report: (line: string) => void): string | undefined {
   const installed = (process.env['PATH'] ?? '')
     .split(delimiter)
     .map((path) => join(path, 'etcd'))
@@ -26,7 +26,7 @@ export function findEtcd(folder: string, tell: (line: string) => void): string |
     return join(unpacked, 'usr', 'bin', 'etcd');
   } catch (error) {
     const [why] = (error instanceof Error ? error.message : String(error)).split('\n');
-    tell(`etcd is skipped: it is not on the PATH, and Debian's package cannot be had (${why}). Install ${PACKAGE} and run again.`);
+    report(`etcd is skipped: it is not on the PATH, and Debian's package cannot be had (${why}). Install ${PACKAGE} and run again.`);
     return undefined;
   }
 }

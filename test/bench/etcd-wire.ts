@@ -6,13 +6,13 @@ export interface Put {
   readonly value: Uint8Array;
 }
 
-/** What one member says of itself and of its set; 0: it knows no leader. */
+/** A member's status. `leaderId` is 0 if it knows no leader. */
 export interface EtcdStatus {
   readonly memberId: bigint;
   readonly leaderId: bigint;
 }
 
-/** etcdserverpb.KV.Put, as little of it as is needed. What it answers is not looked at. */
+/** A minimal etcdserverpb.KV.Put. The reply is not decoded. */
 export const PUT: MethodDefinition<Put, Buffer> = unary('/etcdserverpb.KV/Put', encodePut, (bytes) => bytes);
 
 /** etcdserverpb.Maintenance.Status. */
@@ -30,7 +30,7 @@ export function decodeStatus(bytes: Uint8Array): EtcdStatus {
   return { memberId: typeof memberId === 'bigint' ? memberId : 0n, leaderId: typeof leaderId === 'bigint' ? leaderId : 0n };
 }
 
-/** The last value of each field: a bigint of a number, bytes of anything with a length. */
+/** Returns the last value of each field: a bigint for varints, bytes for length-delimited fields. */
 function fieldsOf(bytes: Uint8Array): Readonly<Record<number, bigint | Uint8Array>> {
   const reader = new BinaryReader(bytes);
   const fields: Record<number, bigint | Uint8Array> = {};

@@ -9,19 +9,22 @@ import { PUT, STATUS } from './etcd-wire.js';
 import { metricOf } from './metric.js';
 import type { System } from './system.js';
 
-/** A key and a value together weigh what a raise of one section weighs on the wire. */
+/** Makes a key and value as large on the wire as a raise of one section. */
 const VALUE_BYTES = 48;
 const START_LIMIT_MS = 30_000;
 const EXIT_LIMIT_MS = 10_000;
 const CALL_LIMIT_MS = 10_000;
 
-/** Three members with etcd's own settings, and a client at the leader: one unary call a put, for etcd gathers nothing. */
+/**
+ * Starts three members with default settings and a client of the leader. Each put is one unary call, because etcd does
+ * not batch calls.
+ */
 export async function startEtcd(program: string, folder: string, keyCount: number): Promise<System> {
   const ports = await freePorts(6);
-  const members = [0, 1, 2].map((place) => ({
-    name: `etcd-${place + 1}`,
-    address: `127.0.0.1:${ports[place]}`,
-    peerUrl: `http://127.0.0.1:${ports[place + 3]}`,
+  const members = [0, 1, 2].map((index) => ({
+    name: `etcd-${index + 1}`,
+    address: `127.0.0.1:${ports[index]}`,
+    peerUrl: `http://127.0.0.1:${ports[index + 3]}`,
   }));
   const cluster = members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',');
   const processes = members.map((member) => startMember(program, folder, { ...member, cluster }));
@@ -35,8 +38,8 @@ export async function startEtcd(program: string, folder: string, keyCount: numbe
   try {
     const leader = await until('etcd has a leader', START_LIMIT_MS, async () => {
       const statuses = await Promise.all(clients.map((client) => call(client, STATUS, undefined)));
-      const place = statuses.findIndex(({ memberId, leaderId }) => leaderId !== 0n && memberId === leaderId);
-      return place === -1 ? undefined : { client: clients[place], address: members[place]?.address };
+      const index = statuses.findIndex(({ memberId, leaderId }) => leaderId !== 0n && memberId === leaderId);
+      return index === -1 ? undefined : { client: clients[index], address: members[index]?.address };
     });
     const { client, address } = leader;
     if (client === undefined) throw new Error('the leader is one of the members');
@@ -55,8 +58,8 @@ export async function startEtcd(program: string, folder: string, keyCount: numbe
 }
 
 /**
- * A shell stands between, for etcd knows no parent: it ends etcd when its own input ends, whatever this process died of.
- * Both are in a group of their own, so that a Ctrl-C at the terminal reaches neither before this process has its say.
+ * etcd does not watch its parent, so a wrapper shell kills it when stdin closes, however this process ends. Both have
+ * their own process group, so Ctrl-C reaches only this process.
  */
 function startMember(program: string, folder: string, member: { name: string; address: string; peerUrl: string; cluster: string }): ChildProcess {
   const { name, address, peerUrl, cluster } = member;
@@ -77,7 +80,7 @@ function startMember(program: string, folder: string, member: { name: string; ad
   const child = spawn('/bin/sh', ['-c', '"$@" & child=$!; read -r _; kill -9 "$child"; wait "$child"', 'sh', program, ...args], {
     detached: true,
     stdio: ['pipe', log, log],
-    // etcd of this age starts on other processors than amd64 only when asked to.
+    // This version of etcd needs the variable to start on anything but amd64.
     env: { ...process.env, ETCD_UNSUPPORTED_ARCH: process.arch === 'x64' ? '' : process.arch },
   });
   closeSync(log);

@@ -1,13 +1,13 @@
 import type { Cell } from './load.js';
 
-/** One measurement and where it belongs. */
+/** One result with its round, system and number of callers. */
 export interface Measurement extends Cell {
   readonly round: number;
   readonly system: string;
   readonly callers: number;
 }
 
-/** Of several rounds: the one in the middle, and how far they lie apart. */
+/** The median and extremes of several rounds. */
 export interface Spread {
   readonly median: number;
   readonly min: number;
@@ -16,7 +16,7 @@ export interface Spread {
 
 type Figure = keyof Cell;
 
-/** What the project promises of its Raft, as ratios within one round: the machine is the same for both. */
+/** A performance goal for our Raft, as a ratio within one round so that both systems see the same machine. */
 export interface Goal {
   readonly words: string;
   readonly figure: Figure;
@@ -32,7 +32,7 @@ export const GOALS: readonly Goal[] = [
   { words: "commits/s at 256 callers at least 1/3 of the floor's", figure: 'commitsPerSecond', callers: 256, against: 'floor', atLeast: 1 / 3 },
 ];
 
-/** Undefined of none. */
+/** Returns `undefined` if there are no values. */
 export function spreadOf(values: readonly number[]): Spread | undefined {
   const sorted = values.toSorted((one, other) => one - other);
   const [min] = sorted;
@@ -43,7 +43,7 @@ export function spreadOf(values: readonly number[]): Spread | undefined {
   return { median: (lower + upper) / 2, min, max };
 }
 
-/** Ours divided by the other's, round by round. Undefined when one of them was not measured. */
+/** Divides our result by the other system's, round by round. `undefined` if either was not measured. */
 export function ratioOf(
   all: readonly Measurement[],
   what: { readonly figure: Figure; readonly callers: number; readonly against: string },
@@ -61,7 +61,7 @@ export function ratioOf(
   );
 }
 
-/** By the median. Undefined: there is nothing to judge by. */
+/** Compares the median with the goal. `undefined` if there is no measurement. */
 export function isReached(goal: Goal, ratio: Spread | undefined): boolean | undefined {
   return ratio === undefined ? undefined : ratio.median >= (goal.atLeast ?? -Infinity) && ratio.median <= (goal.atMost ?? Infinity);
 }

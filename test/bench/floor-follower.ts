@@ -3,7 +3,7 @@ import { Appender } from './appender.js';
 import { serveParent } from './child.js';
 import { APPEND, decodeFrame, encodeIndex } from './floor-wire.js';
 
-/** A follower without Raft: puts what comes on disk and says how far it is. Its argument is the data folder. */
+/** A follower without Raft that writes each frame to disk and acknowledges it. Its argument is the data folder. */
 const [folder = ''] = process.argv.slice(2);
 let leader: ServerDuplexStream<Buffer, Buffer> | undefined;
 const appender = await Appender.open(folder, (index) => void leader?.write(encodeIndex(index)));

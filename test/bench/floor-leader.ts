@@ -5,8 +5,8 @@ import { serveParent } from './child.js';
 import { APPEND, decodeIndex, encodeFrame, RAISE, type RawRaise } from './floor-wire.js';
 
 /**
- * The floor: a leader without Raft. It puts each raise on its disk and on those of two followers, and answers when its
- * own and one of theirs have it. Arguments: the data folder, then the addresses of the followers.
+ * The baseline ("floor"), a leader without Raft. It sends each raise to its disk and two followers, and replies once it
+ * and one follower have synced. Arguments: the data folder, then the followers' addresses.
  */
 const [folder = '', ...followers] = process.argv.slice(2);
 
@@ -38,7 +38,7 @@ const streams = followers.map((address) => {
   return stream;
 });
 
-/** All that came while the write before was under way: to the followers and to the own disk at once. */
+/** Sends everything that arrived during the previous write to the followers and the local disk in parallel. */
 function flush(): void {
   const bytes = Buffer.concat(gathered);
   gathered = [];

@@ -3,18 +3,18 @@ import { RaiseRequest, StoreServiceService } from '../../src/rpc/gen/seqsvr/v1/s
 
 const INDEX_BYTES = 6;
 
-/** Raw bytes both ways: a frame of the leader, the index that a follower has on disk. */
+/** A stream of raw bytes. The leader sends frames, and the follower returns its synced index. */
 export const APPEND: MethodDefinition<Buffer, Buffer> = {
   path: '/bench.Floor/Append',
   requestStream: true,
   responseStream: true,
-  requestSerialize: asItIs,
-  requestDeserialize: asItIs,
-  responseSerialize: asItIs,
-  responseDeserialize: asItIs,
+  requestSerialize: identity,
+  requestDeserialize: identity,
+  responseSerialize: identity,
+  responseDeserialize: identity,
 };
 
-/** A raise with the bytes that it came in: they are what the log keeps. */
+/** A raise request with its encoded bytes, which the log stores. */
 export interface RawRaise {
   readonly bytes: Buffer;
   readonly request: RaiseRequest;
@@ -45,6 +45,6 @@ export function decodeIndex(bytes: Buffer): number {
   return bytes.readUIntBE(0, INDEX_BYTES);
 }
 
-function asItIs(bytes: Buffer): Buffer {
+function identity(bytes: Buffer): Buffer {
   return bytes;
 }

@@ -2,10 +2,10 @@ import { join } from 'node:path';
 import { systemRandom } from '../../src/base/random.js';
 import type { AllocId, Epoch, Incarnation, SectionId } from '../../src/model/ids.js';
 import { Child } from './child.js';
-import { connect, type Owned, raiseOne } from './raiser.js';
+import { connect, type Owned, Raiser } from './raiser.js';
 import type { System } from './system.js';
 
-/** The floor, called through the very client that ours is called through. */
+/** Starts the baseline, which is called through the same client as our store. */
 export async function startFloor(folder: string, sectionCount: number): Promise<System> {
   const children: Child[] = [];
   const stop = async (): Promise<void> => void (await Promise.all(children.map((child) => child.stop())));
@@ -24,9 +24,10 @@ export async function startFloor(folder: string, sectionCount: number): Promise<
     const client = connect([leader.address]);
     const caller = { allocId: 'bench' as AllocId, incarnation: systemRandom.id128() as Incarnation };
     const owned = Array.from({ length: sectionCount }, (_, section): Owned => ({ section: section as SectionId, epoch: 1 as Epoch, maxSeq: 0n }));
+    const raiser = new Raiser(client, caller, owned);
     return {
       name: 'floor',
-      commit: () => raiseOne(client, caller, owned),
+      commit: () => raiser.raiseOne(),
       syncCount: () => leader.syncCount(),
       stop: () => {
         client.close();

@@ -1,4 +1,4 @@
-/** What one system did under one number of callers in one round. */
+/** The result of one system with one number of callers in one round. */
 export interface Cell {
   readonly commitsPerSecond: number;
   readonly p50Ms: number;
@@ -9,12 +9,12 @@ export interface Cell {
 
 export interface LoadOptions {
   readonly callers: number;
-  /** Runs before anything is counted. */
+  /** Time under load before the measurement starts. */
   readonly warmUpMs: number;
   readonly measureMs: number;
 }
 
-/** Closed loop: every caller waits for its commit before it asks for the next one. Rejects with the first refusal. */
+/** Runs a closed loop in which each caller waits for its commit before sending the next. Rejects on the first error. */
 export async function runLoad(
   system: { commit(): Promise<void>; syncCount(): Promise<number> },
   { callers, warmUpMs, measureMs }: LoadOptions,
@@ -44,7 +44,7 @@ export async function runLoad(
   };
 }
 
-/** The value that at least this share of the sorted values does not exceed; NaN of none. */
+/** The nearest-rank percentile of sorted values, or NaN if there are none. */
 export function percentile(sorted: ArrayLike<number>, share: number): number {
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;
 }

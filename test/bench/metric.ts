@@ -1,4 +1,4 @@
-/** The value of one sample, named with its labels as they are written, on a Prometheus page. Throws when it is not there. */
+/** Reads one sample from a Prometheus page. `name` includes the labels as printed. Throws if the sample is missing. */
 export async function metricOf(url: string, name: string): Promise<number> {
   const page = await (await fetch(url)).text();
   const line = page.split('\n').find((text) => text.startsWith(`${name} `));

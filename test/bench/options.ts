@@ -2,15 +2,15 @@ import { parseArgs } from 'node:util';
 
 export interface BenchOptions {
   readonly rounds: number;
-  /** Measured in each cell; a third of it again warms up. */
+  /** The length of each measurement. The warm-up adds a third. */
   readonly seconds: number;
-  /** Where the raw numbers go. */
+  /** The output file for the raw numbers. */
   readonly json: string | undefined;
 }
 
 const ROUNDS = 5;
 const SECONDS = 3;
-/** Under a minute, start and end included: for a look, not for a claim. */
+/** Finishes within a minute, but is too short for publishable results. */
 const QUICK = { rounds: 2, seconds: 1 };
 
 export const USAGE = `usage: npm run bench:raft [-- --rounds N --seconds S --json FILE --quick]
@@ -19,7 +19,7 @@ export const USAGE = `usage: npm run bench:raft [-- --rounds N --seconds S --jso
   --json FILE   writes the raw numbers there
   --quick       ${QUICK.rounds} rounds of ${QUICK.seconds} s`;
 
-/** Throws with a sentence for whoever typed it. */
+/** Throws an error with a message for the user if an argument is invalid. */
 export function parseOptions(args: readonly string[]): BenchOptions {
   const { values } = parseArgs({
     args: [...args],

@@ -8,18 +8,18 @@ import { NodeProcess } from '../jepsen/node-process.js';
 import { freePorts } from '../jepsen/ports.js';
 import { until } from '../jepsen/until.js';
 import { metricOf } from './metric.js';
-import { connect, type Owned, raiseOne } from './raiser.js';
+import { connect, type Owned, Raiser } from './raiser.js';
 import type { System } from './system.js';
 
 const UIDS_PER_SECTION = 1_000;
-/** Long, so that a stall of the loaded machine costs no section in the middle of a measurement. */
+/** The lease is long so that a stall of the loaded machine loses no section during a measurement. */
 const LEASE_MS = 30_000;
 const RENEW_EVERY_MS = 2_000;
 const START_LIMIT_MS = 60_000;
 const CALL = { timeoutMs: 5_000 };
 const LOG_LINES_SHOWN = 10;
 
-/** Three StoreSvr processes as `seqsvr start` makes them, and one incarnation that owns every section. */
+/** Starts three StoreSvr processes with `seqsvr start` and registers one incarnation that owns every section. */
 export async function startOurs(folder: string, sectionCount: number): Promise<System> {
   const stores = await layOut(folder, sectionCount);
   const client = connect(stores.map(({ address }) => address));
@@ -37,9 +37,10 @@ export async function startOurs(folder: string, sectionCount: number): Promise<S
     cancelRenewals = keepLease(client, caller);
     const owned = await until('every section is assigned', START_LIMIT_MS, () => sectionsOf(client, caller, sectionCount));
     const leader = await until('a store says that it leads', START_LIMIT_MS, () => leaderOf(stores));
+    const raiser = new Raiser(client, caller, owned);
     return {
       name: 'ours',
-      commit: () => raiseOne(client, caller, owned),
+      commit: () => raiser.raiseOne(),
       syncCount: () => metricOf(leader.metrics, 'seqsvr_store_fsync_duration_seconds_count'),
       stop,
     };
@@ -58,10 +59,10 @@ interface Store {
 
 async function layOut(folder: string, sectionCount: number): Promise<readonly Store[]> {
   const ports = await freePorts(9);
-  const at = (place: number): string => `127.0.0.1:${ports[place]}`;
+  const at = (index: number): string => `127.0.0.1:${ports[index]}`;
   const logFolder = join(folder, 'logs');
   mkdirSync(logFolder);
-  const members = [0, 1, 2].map((place) => ({ id: place + 1, name: `store-${place + 1}`, address: at(place), peerAddress: at(place + 3) }));
+  const members = [0, 1, 2].map((index) => ({ id: index + 1, name: `store-${index + 1}`, address: at(index), peerAddress: at(index + 3) }));
   const shared = {
     role: 'store',
     cluster: systemRandom.id128(),
@@ -69,8 +70,8 @@ async function layOut(folder: string, sectionCount: number): Promise<readonly St
     lease: `${LEASE_MS}ms`,
     geometry: { firstUid: 0, lastUid: sectionCount * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION },
   };
-  return members.map(({ id, name, address, peerAddress }, place) => {
-    const adminListen = at(place + 6);
+  return members.map(({ id, name, address, peerAddress }, index) => {
+    const adminListen = at(index + 6);
     const own = { name, nodeId: id, dataDir: join(folder, name), listen: address, peerListen: peerAddress, adminListen };
     const configFile = join(folder, `${name}.yaml`);
     // JSON is YAML.
@@ -81,12 +82,12 @@ async function layOut(folder: string, sectionCount: number): Promise<readonly St
 
 function keepLease(client: StoreClient, caller: Caller): () => void {
   return every(clock, RENEW_EVERY_MS, () => {
-    // One that fails is made up for by the next; should none come through, the raises themselves are refused.
+    // The next renewal makes up for a failed one. If all fail, the raises are refused.
     client.renewOnce({ ...caller, routingVersion: undefined }, { ...CALL, moveOnAfterMs: RENEW_EVERY_MS }).catch(() => undefined);
   });
 }
 
-/** Undefined until the arbiter has given out every section. */
+/** Returns `undefined` until the arbiter has assigned every section. */
 async function sectionsOf(client: StoreClient, caller: Caller, sectionCount: number): Promise<readonly Owned[] | undefined> {
   const { windows } = await client.load(caller, CALL);
   const owned = windows.flatMap(({ firstSection, sectionCount: count, epoch, maxSeq }) =>

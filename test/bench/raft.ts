@@ -13,17 +13,17 @@ import { report } from './report.js';
 import { makeScratch } from './scratch.js';
 import type { System } from './system.js';
 
-/** `npm run bench:raft`: a three-node group of ours beside the floor and etcd, in turns on one machine. */
+/** `npm run bench:raft` compares our three-node group with the baseline and etcd, alternating on one machine. */
 const CALLER_COUNTS = [1, 16, 256];
 const SECTION_COUNT = 1_000;
 const WARM_UP_SHARE = 1 / 3;
-/** So many measurements' time each system runs under the most callers before the first round: what is measured is compiled code, of all systems. */
+/** Each system first runs at full load for the length of this many measurements, so that its code is JIT-compiled. */
 const HEAT_UP_CELLS = 4;
 const EXIT_USAGE = 2;
 const EXIT_INTERRUPTED = 130;
 
 process.exitCode = await main();
-// What a cut connection leaves behind must not keep the process.
+// Handles left by closed connections must not keep the process alive.
 process.exit();
 
 async function main(): Promise<number> {
@@ -56,7 +56,7 @@ async function main(): Promise<number> {
   }
 }
 
-/** Fills `systems` as they start, so that they can be stopped whenever it ends. */
+/** Adds each system to `systems` as it starts, so that the caller can stop them at any point. */
 async function bench(options: BenchOptions, folder: string, systems: System[]): Promise<readonly Measurement[]> {
   const { rounds, seconds } = options;
   const etcd = findEtcd(folder, (line) => console.log(line));
@@ -70,9 +70,9 @@ async function bench(options: BenchOptions, folder: string, systems: System[]): 
 
   const all: Measurement[] = [];
   for (let round = 0; round < rounds; round += 1) {
-    for (const [place, callers] of CALLER_COUNTS.entries()) {
+    for (const [index, callers] of CALLER_COUNTS.entries()) {
       // Each system comes first, second and last equally often.
-      const shift = (round + place) % systems.length;
+      const shift = (round + index) % systems.length;
       for (const system of [...systems.slice(shift), ...systems.slice(0, shift)]) {
         const cell = await runLoad(system, { callers, warmUpMs: seconds * WARM_UP_SHARE * 1_000, measureMs: seconds * 1_000 });
         all.push({ round, system: system.name, callers, ...cell });

@@ -2,7 +2,7 @@ import { type Goal, GOALS, isReached, type Measurement, ratioOf, type Spread, sp
 
 const COLUMNS = ['system', 'callers', 'commits/s (min-max)', 'p50 ms (min-max)', 'p99 ms (min-max)', 'syncs/commit'];
 
-/** The one table, the ratios below it, and a line for each goal. */
+/** Formats the results, the ratios and one line per goal. */
 export function report(all: readonly Measurement[]): string {
   const callerCounts = [...new Set(all.map(({ callers }) => callers))];
   const systems = ['ours', 'floor', 'etcd'].filter((system) => all.some((one) => one.system === system));

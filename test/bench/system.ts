@@ -1,10 +1,10 @@
-/** One of the three that are measured against each other. */
+/** One of the three systems being compared. */
 export interface System {
   readonly name: string;
-  /** One commit: resolves once a majority has it on disk. Rejects when it was refused. */
+  /** Resolves once a majority has the write on disk. Rejects if it was refused. */
   commit(): Promise<void>;
   /** Synced writes of the leader since it began. */
   syncCount(): Promise<number>;
-  /** Ends every process of it, by its own pid. */
+  /** Stops each of the system's processes by pid. */
   stop(): Promise<void>;
 }

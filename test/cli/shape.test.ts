@@ -27,7 +27,9 @@ describe('a shape of JSON', () => {
 
   it('is documented for every kind that a command prints', () => {
     const folder = join(projectRoot, 'src', 'cli');
-    const sources = readdirSync(folder).map((file) => readFileSync(join(folder, file), 'utf8'));
+    const sources = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+      .filter((file) => file.endsWith('.ts'))
+      .map((file) => readFileSync(join(folder, file), 'utf8'));
     const kinds = sources.flatMap((text) => [...text.matchAll(/\bkind: '([A-Z]\w+)'/g)].map(([, kind = '']) => kind));
     expect(kinds.length).to.be.greaterThan(40);
     expect(kinds.filter((kind) => JSON_SHAPES[kind] === undefined)).to.deep.equal([]);

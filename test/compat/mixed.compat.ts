@@ -3,7 +3,7 @@ import { systemRandom } from '../../src/base/random.js';
 import { SeqClient } from '../../src/client/client.js';
 import { decodeCommand } from '../../src/store/state/command-codec.js';
 import { findIdentity, openDataDir } from '../../src/store/storage/data-dir.js';
-import { LevelStorage } from '../../src/store/storage/raft-storage.js';
+import { DiskStorage } from '../../src/store/storage/raft-storage.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { History } from '../jepsen/history.js';
@@ -172,7 +172,7 @@ async function kindsIn(folder: string): Promise<ReadonlyMap<string, number>> {
   const fail = (error: unknown): never => {
     throw error;
   };
-  const { storage } = await LevelStorage.open(dataDir, { type: 'joining' }, fail);
+  const { storage } = await DiskStorage.open(dataDir, { type: 'joining' }, fail);
   try {
     const kinds = new Map<string, number>();
     for (const { type, data } of storage.entries(storage.firstIndex, storage.lastIndex, Number.MAX_SAFE_INTEGER)) {

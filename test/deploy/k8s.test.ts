@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { judgeTls, tlsUsesOf } from '../../src/cli/doctor/tls.js';
+import { checkTlsSetup, tlsSetupsOf } from '../../src/cli/doctor/tls.js';
 import { STOP_LIMIT_MS } from '../../src/daemon/process.js';
 import { projectRoot } from '../project-root.js';
 import { clusterIn, discordIn, portOf } from './configs.js';
@@ -192,12 +192,12 @@ describe('the overlay for TLS', () => {
       const rendered = render('deploy/k8s/overlays/tls');
       for (const set of rendered.sets) {
         for (const pod of podsOf(set)) {
-          const uses = tlsUsesOf(configOf(pod, set, rendered));
+          const uses = tlsSetupsOf(configOf(pod, set, rendered));
           expect(uses).to.have.length(set.metadata.name === 'store' ? 2 : 1);
           for (const use of uses) {
             const read = (path: string | undefined): string => mountedIn(set, secrets, path ?? '');
             const texts = { ca: read(use.files.ca), cert: read(use.files.cert), key: read(use.files.key), keyMode: 0o440 };
-            expect(judgeTls(use, texts, Date.now()).map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
+            expect(checkTlsSetup(use, texts, Date.now()).map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
               `ok ${use.key}: seqsvr://${set.metadata.name}/${pod}, days left: 364; 1 root`,
             ]);
           }

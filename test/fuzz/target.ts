@@ -1,5 +1,5 @@
 import { SeqError } from '../../src/base/errors.js';
-import { DamageError } from '../../src/store/storage/errors.js';
+import { CorruptionError } from '../../src/store/storage/errors.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 
 /** What one input came to: begins with `ok` when it was taken, or is the code and the rule of what refused it. */
@@ -56,6 +56,6 @@ export function outcomeOf(run: () => Outcome | undefined, documented: 'SeqError'
 /** The outcome that an error is; throws it again when nobody said that it may come. */
 export function refusalOf(error: unknown, documented: 'SeqError' | 'DamageError too' = 'SeqError'): Outcome {
   if (error instanceof SeqError) return `${error.code} ${error.message}`;
-  if (error instanceof DamageError && documented === 'DamageError too') return `DAMAGE ${error.message}`;
+  if (error instanceof CorruptionError && documented === 'DamageError too') return `DAMAGE ${error.message}`;
   throw error;
 }

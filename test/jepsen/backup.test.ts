@@ -158,7 +158,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     expect([living.code, living.stderr.includes('the old cluster lives')], living.stderr).to.deep.equal([5, true]);
     await first.killAll();
     const unconfirmed = await second.run(...restore, '--bump', 'auto');
-    expect([unconfirmed.code, unconfirmed.stderr.includes('nobody is here to confirm it')], unconfirmed.stderr).to.deep.equal([5, true]);
+    expect([unconfirmed.code, unconfirmed.stderr.includes('there is no terminal to confirm on')], unconfirmed.stderr).to.deep.equal([5, true]);
     expect(existsSync(second.path('restored'))).to.equal(false);
 
     const { bump } = await bringUp(second, [...restore, '--bump', 'auto', '--confirm', second.clusterId]);

@@ -58,7 +58,7 @@ describe('seqctl against real clusters under load', function () {
     expect(planned['state']).to.equal('planned');
     expect(await ownersOf()).to.deep.equal(before);
     const refused = await seqctl('section', 'move', '0..2', '--to', target);
-    expect([refused.code, refused.stderr.includes('give --yes to mean it')], refused.stderr).to.deep.equal([5, true]);
+    expect([refused.code, refused.stderr.includes('give --yes to proceed')], refused.stderr).to.deep.equal([5, true]);
     const moved = await ok('section', 'move', '0..2', '--to', target, '--yes', '--reason', 'to see');
     expect(moved['state']).to.equal('done');
     expect((await ownersOf()).slice(0, 3)).to.deep.equal([target, target, target]);
@@ -138,7 +138,7 @@ describe('seqctl against real clusters under load', function () {
     const bench = await ok('bench', '--rate', '500', '--duration', '2s', '--uids', String(BENCH_UIDS), '--yes');
     expect(bench).to.include({ violationCount: 0, failedCount: 0, callCount: 1_000, uids: BENCH_UIDS });
     const refused = await seqctl('bench', '--duration', '1s');
-    expect([refused.code, refused.stderr.includes('give --yes to mean it')], refused.stderr).to.deep.equal([5, true]);
+    expect([refused.code, refused.stderr.includes('give --yes to proceed')], refused.stderr).to.deep.equal([5, true]);
     const check = await seqctl('check', 'perf', '--load', 's', '--duration', '2s', '--uids', String(BENCH_UIDS), '--yes');
     expect([0, 1], check.stdout).to.include(check.code);
     const { checks } = JSON.parse(check.stdout) as { readonly checks: readonly { readonly name: string; readonly isPassed: boolean }[] };

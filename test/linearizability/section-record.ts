@@ -23,7 +23,7 @@ export type SectionOutput =
   | { readonly type: 'done' }
   | { readonly type: 'refused' };
 
-/** The StoreSvr API as one section sees it (DESIGN 3.1: fence, grant, release). Use one for each section. The state is the record as text. */
+/** The StoreSvr API as one section sees it (fence, grant, release). Use one for each section. The state is the record as text. */
 export function sectionRecord(initial: SectionRecord): Model<string, SectionInput, SectionOutput> {
   return {
     initial: textOf(initial),

@@ -4,7 +4,7 @@ import { encodePage, hashPage, slotCountOf } from '../../src/alloc/counters/page
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
 import type { Clock } from '../../src/base/clock.js';
 import { type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
-import type { WindowRun } from '../../src/model/window.js';
+import type { WindowRange } from '../../src/model/window.js';
 import type { Bounds } from './bounds.js';
 import { Interner, Memo } from './interner.js';
 import type { Mutant } from './mutants.js';
@@ -116,7 +116,7 @@ export class Memories {
   seal(memory: number): number {
     return this.#numbers.get(`seal ${memory}`, () => {
       const { sections, allocator } = this.#make(memory);
-      allocator?.seal({ handsOver: true });
+      allocator?.seal({ handsOff: true });
       const { window, opened } = this.values.valueOf(memory);
       return this.#read(sections, allocator, window, opened);
     });
@@ -149,7 +149,7 @@ export class Memories {
       const value = this.kept.valueOf(kept);
       if (value === null) return undefined;
       const allocator = this.#allocatorOf(value);
-      allocator.seal({ handsOver: true });
+      allocator.seal({ handsOff: true });
       return allocator.digest;
     });
   }
@@ -187,7 +187,7 @@ export class Memories {
       installing = known === null ? undefined : this.#allocatorOf(known);
       sections.adopt([{ ...PLAIN, epoch: toEpoch(opened) }]);
       sections.get(SECTION);
-      if (known?.isSealed) installing?.seal({ handsOver: true });
+      if (known?.isSealed) installing?.seal({ handsOff: true });
     }
     const allocator = installing;
     installing = undefined;
@@ -196,7 +196,7 @@ export class Memories {
     return { sections, allocator };
   }
 
-  #open({ epoch, base, maxSeq }: WindowRun, installed: CounterPages | undefined): SectionAllocator {
+  #open({ epoch, base, maxSeq }: WindowRange, installed: CounterPages | undefined): SectionAllocator {
     const rest = { uidCount: this.#uidCount, raiseBy: this.#raiseBy, clock: STOPPED, raiser: RAISER };
     return new SectionAllocator({ ...rest, section: SECTION, epoch, base, maxSeq, installed });
   }
@@ -242,4 +242,4 @@ export class Memories {
   }
 }
 
-const PLAIN: WindowRun = { firstSection: SECTION, sectionCount: 1, epoch: toEpoch(0), base: toSeq(0n), maxSeq: toSeq(0n), leaving: false };
+const PLAIN: WindowRange = { firstSection: SECTION, sectionCount: 1, epoch: toEpoch(0), base: toSeq(0n), maxSeq: toSeq(0n), leaving: false };

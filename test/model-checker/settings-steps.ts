@@ -1,5 +1,5 @@
 import type { ClusterView } from '../../src/arbiter/cluster-view.js';
-import { WaitSettler } from '../../src/arbiter/leader-term.js';
+import { LeaseWaitReducer } from '../../src/arbiter/leader-term.js';
 import { leaseTermsOf, TICK_MS } from './bounds.js';
 import type { State } from './layout.js';
 import { isUnready } from './renewal-steps.js';
@@ -34,7 +34,7 @@ function settle(world: World, state: State, emit: Emit): void {
   if (!isSettling) return;
   const { cluster } = stores.stateOf(store);
   if (cluster === undefined) return;
-  const settler = new WaitSettler();
+  const settler = new LeaseWaitReducer();
   const view = { lease: cluster.lease, leaseNumber: cluster.leaseNumber, waitMs } as ClusterView;
   settler.leftMs(view, instantOf(0));
   if (settler.leftMs(view, instantOf((state.get(at.settleAge) - 1) * TICK_MS)) !== 0) return;

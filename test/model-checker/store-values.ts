@@ -1,9 +1,9 @@
-import { runAt } from '../../src/alloc/counters/owned-sections.js';
+import { rangeAt } from '../../src/alloc/counters/owned-sections.js';
 import { type AllocId, type Incarnation, NO_SEQ, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
 import { type LeaseTerms, waitMsOf } from '../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../src/model/policy.js';
 import { NO_SETS } from '../../src/model/sets.js';
-import type { Handoff, WindowRun } from '../../src/model/window.js';
+import type { Handoff, WindowRange } from '../../src/model/window.js';
 import type { Caller, Command } from '../../src/store/state/command.js';
 import type { Result } from '../../src/store/state/result.js';
 import { apply } from '../../src/store/state/state-machine.js';
@@ -153,7 +153,7 @@ export class Stores {
     return this.#windows.get(store * 64 + run, () => {
       const windows = this.stateOf(store).windowsOf(callerOf(run, name));
       return Array.from({ length: this.#bounds.sections }, (_, section) => {
-        const found = runAt(windows, toSectionId(section));
+        const found = rangeAt(windows, toSectionId(section));
         return found === undefined ? null : windowValueOf(found);
       });
     });
@@ -225,7 +225,7 @@ export function handoffOf({ epoch, digest, from }: HandoffValue): Handoff {
   return { epoch: toEpoch(epoch), digest, from: allocIdOf(from) };
 }
 
-export function windowRunOf(window: WindowValue): WindowRun {
+export function windowRunOf(window: WindowValue): WindowRange {
   const { epoch, base, maxSeq, next, handoff } = window;
   return {
     firstSection: toSectionId(0),
@@ -239,7 +239,7 @@ export function windowRunOf(window: WindowValue): WindowRun {
   };
 }
 
-function windowValueOf({ epoch, base, maxSeq, next, handoff }: WindowRun): WindowValue {
+function windowValueOf({ epoch, base, maxSeq, next, handoff }: WindowRange): WindowValue {
   return {
     epoch,
     base: Number(base),

@@ -1,4 +1,4 @@
-import { Reign } from '../../src/arbiter/leader-term.js';
+import { ArbiterTerm } from '../../src/arbiter/leader-term.js';
 import type { Clock } from '../../src/base/clock.js';
 import { arbiterPortOf } from '../../src/daemon/arbiter.js';
 import type { StoreNode } from '../../src/store/node.js';
@@ -71,14 +71,14 @@ export class Takeovers {
     const onFatal = (error: unknown): never => {
       throw error;
     };
-    const reign = new Reign({ port: arbiterPortOf(node as unknown as StoreNode, clock), clock, onFatal });
+    const reign = new ArbiterTerm({ port: arbiterPortOf(node as unknown as StoreNode, clock), clock, onFatal });
     const times = waitAges.map((age, run) => ({ age, run })).sort((one, other) => other.age - one.age);
     for (const { age, run } of times) {
       nowMs = NOW_MS - age * TICK_MS;
-      reign.heard(incarnationOf(run), [], 0n);
+      reign.recordRenewal(incarnationOf(run), [], 0n);
     }
     nowMs = NOW_MS;
-    reign.heard(TAKER.incarnation, [], 0n);
+    reign.recordRenewal(TAKER.incarnation, [], 0n);
     isAsked = true;
     reign.wake();
     return proposed?.type === 'assign' ? takeoverOf(proposed, { reign, waitAges, stores: this.#stores, store }) : undefined;
@@ -92,7 +92,7 @@ function takeoverOf(
     waitAges,
     stores,
     store,
-  }: { readonly reign: Reign; readonly waitAges: readonly number[]; readonly stores: Stores; readonly store: number },
+  }: { readonly reign: ArbiterTerm; readonly waitAges: readonly number[]; readonly stores: Stores; readonly store: number },
 ): Takeover {
   const all = runs.flatMap(({ firstSection, sectionCount }) => Array.from({ length: sectionCount }, (_, at) => firstSection + at));
   const { sections } = stores.valueOf(store);

@@ -33,7 +33,7 @@ export const BASE_MUTANTS: readonly Mutant[] = [
   mutant('tracing-harms', {
     rule: 'what an OpenTelemetry SDK throws costs a span, and never the work',
     file: 'base/tracing.ts',
-    from: 'tell?.(error);',
+    from: 'listener?.(error);',
     to: 'throw error;',
     test: ['base/tracing.test.ts', 'does all work once, and tells the first failure alone'],
   }),

@@ -19,8 +19,8 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
   mutant('deaths-never-forgotten', {
     rule: 'a child that served for long is started again at once',
     file: 'daemon/supervisor.ts',
-    from: 'livedMs >= STABLE_AFTER_MS ? 0 : (this.#deaths.get(name) ?? 0)',
-    to: '(this.#deaths.get(name) ?? 0)',
+    from: 'livedMs >= STABLE_AFTER_MS ? 0 : (this.#crashCounts.get(name) ?? 0)',
+    to: '(this.#crashCounts.get(name) ?? 0)',
     test: ['daemon/supervisor.test.ts', 'starts it again as soon as after its first death when it has served for long'],
   }),
   mutant('admin-port-asks-nobody', {

@@ -69,7 +69,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     test: ['model/lease.test.ts', 'listens to all of its clocks again once a renewal was heard after a step back'],
   }),
   mutant('delta-on-another-table', {
-    rule: 'DESIGN 3.5: a delta changes the table that it is based on, and no other',
+    rule: 'a delta changes the table that it is based on, and no other',
     file: 'model/routing-delta.ts',
     from: 'if (!isSame(table.version, delta.basedOn)) return undefined;',
     to: '',

@@ -26,8 +26,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('watchers-look-inside', {
     rule: 'what is below /debug is for admins alone',
     file: 'rpc/auth/access.ts',
-    from: 'demand(CHANGE, page, principal);',
-    to: 'demand(LOOK, page, principal);',
+    from: 'enforce(CHANGE, page, principal);',
+    to: 'enforce(READ, page, principal);',
     test: ['rpc/auth/access.test.ts', 'what is below /debug to who operates alone'],
   }),
   mutant('certificate-for-any-alloc', {
@@ -47,8 +47,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('channel-call-kept-after-an-error', {
     rule: 'a connection that was given up is closed once its last call has ended, also with an error',
     file: 'rpc/client/channel.ts',
-    from: 'connection.ended(); if (error === null || isOfServer(error))',
-    to: 'if (error === null) connection.ended(); if (error === null || isOfServer(error))',
+    from: 'connection.ended(); if (error === null || isFromServer(error))',
+    to: 'if (error === null) connection.ended(); if (error === null || isFromServer(error))',
     test: ['rpc/client/channel.test.ts', 'ends at its deadline when the server takes the call'],
   }),
   mutant('stream-ends-on-another-connection', {
@@ -61,8 +61,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('seq-as-a-number', {
     rule: 'H20, F27: a seq keeps all of its 63 bits on the wire',
     file: 'rpc/codec/model.ts',
-    from: 'throw protocol(`a seq must be at most 2^63-1, got ${value}`); return value;',
-    to: 'throw protocol(`a seq must be at most 2^63-1, got ${value}`); return BigInt(Number(value));',
+    from: 'throw protocolError(`a seq must be at most 2^63-1, got ${value}`); return value;',
+    to: 'throw protocolError(`a seq must be at most 2^63-1, got ${value}`); return BigInt(Number(value));',
     test: ['rpc/codec/model.test.ts', 'brings a table and a window back from their bytes as they were'],
   }),
   mutant('seq-above-2-63', {
@@ -89,8 +89,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('raft-term-goes-down-in-an-append', {
     rule: 'F24: what a peer sends of terms that no log can have is dropped',
     file: 'rpc/codec/raft.ts',
-    from: 'runTerm === 0 || runTerm < lastTerm || runTerm > term',
-    to: 'runTerm === 0',
+    from: 'rangeTerm === 0 || rangeTerm < lastTerm || rangeTerm > term',
+    to: 'rangeTerm === 0',
     test: ['rpc/codec/raft.test.ts', 'refuses a message with terms that go back'],
   }),
   mutant('wire-read-as-a-number', {
@@ -117,21 +117,21 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('connection-outlives-certificate', {
     rule: 'a connection ends with its certificates',
     file: 'rpc/server/connection-age.ts',
-    from: 'if (certifiedMs <= wallMs || ',
+    from: 'if (validUntilMs <= wallMs || ',
     to: 'if (',
     test: ['rpc/auth/tls.test.ts', 'when the certificate of its caller has expired'],
   }),
   mutant('connection-for-ever', {
     rule: 'a connection ends after a day',
     file: 'rpc/server/connection-age.ts',
-    from: '|| agedMs <= nowMs)',
+    from: '|| maxAgeAtMs <= nowMs)',
     to: ')',
     test: ['rpc/server/limiters.test.ts', 'tells a connection to go after a day at most, and long before that none'],
   }),
   mutant('connection-outlives-own-certificate', {
     rule: 'a connection ends with the first of its two certificates',
     file: 'rpc/server/connection-age.ts',
-    from: 'Math.min(this.#ownEndMs,',
+    from: 'Math.min(this.#ownValidUntilMs,',
     to: 'Math.min(Number.POSITIVE_INFINITY,',
     test: ['rpc/auth/tls.test.ts', 'when the certificate of the server has expired'],
   }),
@@ -152,7 +152,7 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('grpc-half-known', {
     rule: 'all of the internals of grpc-js are used, or none',
     file: 'rpc/server/grpc-internals.ts',
-    from: 'countedCount !== 1 ||',
+    from: 'openedCount !== 1 ||',
     to: '',
     test: ['rpc/server/grpc-internals.test.ts', 'streams are counted, and by somebody else'],
   }),
@@ -173,15 +173,15 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('stream-overdue', {
     rule: 'a deadline of weeks is not over at once',
     file: 'rpc/server/http2-guard.ts',
-    from: 'if (takes(stream, headers)) return; shortenTimeout(headers);',
-    to: 'if (takes(stream, headers)) return;',
+    from: 'if (tryServe(stream, headers)) return; shortenTimeout(headers);',
+    to: 'if (tryServe(stream, headers)) return;',
     test: ['rpc/server/server.test.ts', 'whose deadline is 720H away'],
   }),
   mutant('bare-status-is-definite', {
-    rule: 'style 24: a bare gRPC status is never definite, UNAVAILABLE included',
+    rule: 'a bare gRPC status is never definite, UNAVAILABLE included',
     file: 'rpc/status.ts',
-    from: '{ cause: error, endpoint, definite: false }); } /** What grpc-js says',
-    to: '{ cause: error, endpoint, definite: true }); } /** What grpc-js says',
+    from: '{ cause: error, endpoint, definite: false }); } /** Strips the boilerplate',
+    to: '{ cause: error, endpoint, definite: true }); } /** Strips the boilerplate',
     test: ['rpc/status.test.ts', 'never calls a bare status definite, UNAVAILABLE included'],
   }),
 ];

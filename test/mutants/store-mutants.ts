@@ -98,7 +98,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('snapshot-believed-without-its-sha', {
     rule: 'F19: a snapshot is taken only as it was offered',
     file: 'store/peer/snapshot-receiver.ts',
-    from: 'if (!arrival.hash.digest().equals(offer.sha256))',
+    from: 'if (!partial.hash.digest().equals(offer.sha256))',
     to: 'if (false)',
     test: ['store/peer/snapshot-receiver.test.ts', 'hands over nothing whose sha256 is another, and forgets it'],
   }),
@@ -108,5 +108,19 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     from: 'if (this.#knowsLevels(id))',
     to: 'if (true)',
     test: ['store/peer/transport.test.ts', 'carries what the stores remember of the level'],
+  }),
+  mutant('failed-snapshot-kept', {
+    rule: 'a snapshot transfer that has failed frees its memory',
+    file: 'store/peer/snapshot-sender.ts',
+    from: 'this.close(); const { peerId, observe, clock, onSent }',
+    to: 'if (failure === undefined) this.close(); else this.#cancelLimit(); const { peerId, observe, clock, onSent }',
+    test: ['store/peer/snapshot-sender.test.ts', 'fail at once when the other side refuses the sender'],
+  }),
+  mutant('snapshot-of-removed-peer-kept', {
+    rule: 'the partial snapshot of a removed peer frees its memory',
+    file: 'store/peer/transport.ts',
+    from: 'this.#peers.delete(id); this.#receiver.drop(id);',
+    to: 'this.#peers.delete(id);',
+    test: ['store/peer/snapshot-sender.test.ts', 'whose sender is removed while they are under way are cut off and forgotten'],
   }),
 ];

@@ -8,25 +8,25 @@ import { expect } from 'chai';
 import { anyFreePort } from '../../src/cli/dev/proxy.js';
 import { GRPC_TESTED } from '../../src/rpc/server/grpc-internals.js';
 import { projectRoot } from '../project-root.js';
-import { PlainStage, STRANGE_VERSION } from './stage.js';
+import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
 
 /** Where a gRPC server or client of ours is real. */
 const SUITES = [
-  'rpc/server',
-  'rpc/channel',
-  'rpc/tls',
-  'rpc/unary-call',
+  'rpc/server/server',
+  'rpc/client/channel',
+  'rpc/auth/tls',
+  'rpc/server/unary-call',
   'alloc/server',
-  'alloc/exchange-wire',
-  'store/service',
-  'store/placement-service',
-  'store/client',
+  'alloc/api/exchange-wire',
+  'store/api/store-service',
+  'store/api/placement-service',
+  'store/client/client',
   'store/server',
-  'store/peer-transport',
+  'store/peer/transport',
   'client/client',
-  'client/sets',
+  'client/routing/set',
   'client/testing',
-  'cli/tls-cluster',
+  'daemon/tls-cluster',
   'gateway/access',
 ].map((name) => join('dist', 'test', 'unit', `${name}.test.js`));
 /** Tests of what only the internals of grpc-js give, and of words that are its own. */
@@ -45,15 +45,15 @@ const LEFT_OUT = [
   'that nothing compressed is taken',
 ];
 
-describe('with a grpc-js that keeps its own things elsewhere', function () {
+describe('with a grpc-js that has different internals', function () {
   this.timeout(400_000);
-  let stage: PlainStage;
+  let fixture: UnknownGrpcFixture;
   let cluster: ChildProcess | undefined;
   let data = '';
 
   before(function () {
     if (!existsSync(join(projectRoot, 'dist', 'src', 'cli', 'main.js'))) this.skip();
-    stage = new PlainStage();
+    fixture = new UnknownGrpcFixture();
     data = mkdtempSync(join(tmpdir(), 'seqsvr-plain-data-'));
   });
   after(async () => {
@@ -61,12 +61,12 @@ describe('with a grpc-js that keeps its own things elsewhere', function () {
       cluster.kill('SIGTERM');
       await once(cluster, 'exit');
     }
-    stage?.remove();
+    fixture?.remove();
     if (data !== '') rmSync(data, { recursive: true, maxRetries: 5 });
   });
 
   it('a cluster serves, and each node says once what is missing', async () => {
-    const main = join(stage.root, 'dist', 'src', 'cli', 'main.js');
+    const main = join(fixture.root, 'dist', 'src', 'cli', 'main.js');
     const port = await anyFreePort();
     cluster = spawn(process.execPath, [main, 'dev', '--data', data, '--port', String(port), '--stores', '1', '--allocs', '1'], {
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -90,14 +90,16 @@ describe('with a grpc-js that keeps its own things elsewhere', function () {
       const lines = readFileSync(join(data, 'logs', log), 'utf8').split('\n');
       const told = lines.filter((line) => line.includes('"event":"grpcServedPlainly"')).map((line) => JSON.parse(line) as object);
       expect(told, log).to.have.length(1);
-      expect(told[0]).to.include({ level: 'warn', found: STRANGE_VERSION, tested: GRPC_TESTED });
+      expect(told[0]).to.include({ level: 'warn', found: UNKNOWN_VERSION, tested: GRPC_TESTED });
     }
   });
 
   it('servers and clients do all that they do otherwise, but for what is left out', async () => {
+    // Mocha only warns about a missing file.
+    expect(SUITES.filter((suite) => !existsSync(join(fixture.root, suite)))).to.deep.equal([]);
     const mocha = join('node_modules', 'mocha', 'bin', 'mocha.js');
     const args = [mocha, ...SUITES, '--grep', LEFT_OUT.join('|'), '--invert', '--reporter', 'dot', '--exit'];
-    const child = spawn(process.execPath, args, { cwd: stage.root, stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(process.execPath, args, { cwd: fixture.root, stdio: ['ignore', 'pipe', 'pipe'] });
     let said = '';
     for (const output of [child.stdout, child.stderr]) output.on('data', (chunk) => (said += String(chunk)));
     const [code] = (await once(child, 'close')) as [number];

@@ -1,6 +1,6 @@
 import { DEFAULT_RAISE_AHEAD_MS, Preallocator } from '../../src/alloc/counters/preallocator.js';
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
-import { planAssignment, planLevelling } from '../../src/arbiter/planner.js';
+import { planAssignment, planForcedRebalance } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
 import { type Seq, type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, waitMsOf } from '../../src/model/lease.js';
@@ -66,7 +66,7 @@ function failover(title: string, set: ScaledSet): void {
   line('state of a StoreSvr, all records', bytes(stateBytes(set)));
   const situation = set.situation([dead]);
   const plannerMs = timed(() => planAssignment(situation));
-  const rebalanceMs = timed(() => planLevelling(set.situation()));
+  const rebalanceMs = timed(() => planForcedRebalance(set.situation()));
   const { moves } = planAssignment(situation);
   const sections = moves.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
   line(`planner: ${sections} sections of a dead AllocSvr to the others`, ms(plannerMs));

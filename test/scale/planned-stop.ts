@@ -4,7 +4,7 @@ import { planDrain } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
 import { uidCountOf } from '../../src/model/geometry.js';
 import { type Slot, toSectionId } from '../../src/model/ids.js';
-import type { Caller, ReleasedRun } from '../../src/store/state/command.js';
+import type { Caller, ReleasedRange } from '../../src/store/state/command.js';
 import { ScaledSet } from './set.js';
 
 /** Sections of one pull are sealed and released together (alloc/handoff/receiver.ts). */
@@ -45,7 +45,7 @@ export function plannedStop({ sectionCount, usedCount }: { readonly sectionCount
     turn(() => owned.adopt(set.state.windowsOf(leaving)));
     turn(() => set.state.windowsOf(taker));
   };
-  const release = (releases: readonly ReleasedRun[]): void =>
+  const release = (releases: readonly ReleasedRange[]): void =>
     apply({ type: 'release', ...leaving, generation: set.state.version.generation, releases });
 
   apply({ type: 'drain', ...leaving, reason: 'scale', atMs: 0 });
@@ -93,8 +93,8 @@ function use(owned: OwnedSections, set: ScaledSet, { leaving, every }: { readonl
   return used;
 }
 
-function sealed(allocator: SectionAllocator): ReleasedRun {
-  allocator.seal({ handsOver: true });
+function sealed(allocator: SectionAllocator): ReleasedRange {
+  allocator.seal({ handsOff: true });
   const { section, epoch, trueMax, digest } = allocator;
   return { firstSection: section, sectionCount: 1, epoch, trueMax, ...(digest === undefined ? {} : { digest }) };
 }

@@ -1,5 +1,5 @@
 import type { ClusterView, Move } from '../../src/arbiter/cluster-view.js';
-import type { Situation } from '../../src/arbiter/planner-input.js';
+import type { PlannerInput } from '../../src/arbiter/planner-input.js';
 import { planAssignment } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
 import { arbiterPortOf } from '../../src/daemon/arbiter.js';
@@ -78,18 +78,18 @@ export class ScaledSet {
   }
 
   /** As the arbiter sees it when these AllocSvrs are silent and all others well. */
-  situation(silent: readonly Caller[] = []): Situation {
+  situation(silent: readonly Caller[] = []): PlannerInput {
     const view = this.view();
     const gone = new Set(silent.map(({ incarnation }) => incarnation));
     return {
       view,
-      living: new Set([...view.allocs, ...view.draining].map(({ incarnation }) => incarnation).filter((run) => !gone.has(run))),
+      live: new Set([...view.allocs, ...view.draining].map(({ incarnation }) => incarnation).filter((run) => !gone.has(run))),
       expired: gone,
       silent: gone,
-      remembered: new Set(),
+      recentlyLive: new Set(),
       loads: new Map(),
       isSettled: true,
-      awaitsHeirs: false,
+      waitsForCounterHolder: false,
     };
   }
 

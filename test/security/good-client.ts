@@ -1,8 +1,8 @@
-import { Stopper } from '../../src/base/cancellation.js';
+import { Canceller } from '../../src/base/cancellation.js';
 import { systemClock } from '../../src/base/clock.js';
 import { systemRandom } from '../../src/base/random.js';
-import { LoadFigures, NextCalls, runLoad } from '../../src/cli/bench/load.js';
-import { Monotony } from '../../src/cli/bench/order-checker.js';
+import { LoadStats, NextCalls, runLoad } from '../../src/cli/bench/load.js';
+import { OrderChecker } from '../../src/cli/bench/order-checker.js';
 import { SeqClient } from '../../src/client/client.js';
 
 const UID_COUNT = 1_000;
@@ -10,11 +10,11 @@ const FIRST_UID = 1n;
 /** Few enough that this process sleeps between them, and shares the machine with those it measures. */
 const RATE_PER_SECOND = 400;
 /** As many as come due in a second and a half: what waits longer shows as late. */
-const PLACE_COUNT = 600;
+const CONCURRENCY = 600;
 
 /** What somebody got who did nothing wrong. */
 export interface GoodFigures {
-  readonly figures: LoadFigures;
+  readonly figures: LoadStats;
   /** Numbers that went back, or came twice. */
   readonly wrongCount: number;
 }
@@ -32,13 +32,13 @@ export class GoodClient {
   }
 
   async take(durationMs: number): Promise<GoodFigures> {
-    const monotony = new Monotony({ firstUid: FIRST_UID, uidCount: UID_COUNT });
-    const shared = { firstUid: FIRST_UID, uidCount: UID_COUNT, monotony, random: systemRandom, placeCount: PLACE_COUNT };
+    const orderChecker = new OrderChecker({ firstUid: FIRST_UID, uidCount: UID_COUNT });
+    const shared = { firstUid: FIRST_UID, uidCount: UID_COUNT, orderChecker, random: systemRandom, concurrency: CONCURRENCY };
     const calls = new NextCalls({ client: this.#client, ...shared });
-    const figures = new LoadFigures();
-    const load = { clock: systemClock, calls, ratePerSecond: RATE_PER_SECOND, placeCount: PLACE_COUNT, durationMs, stop: new Stopper() };
+    const figures = new LoadStats();
+    const load = { clock: systemClock, calls, ratePerSecond: RATE_PER_SECOND, concurrency: CONCURRENCY, durationMs, stop: new Canceller() };
     await runLoad(load, figures);
-    return { figures, wrongCount: monotony.violationCount };
+    return { figures, wrongCount: orderChecker.violationCount };
   }
 
   close(): Promise<void> {

@@ -65,7 +65,7 @@ export class DiskFaults {
 
   /**
    * An old copy of a data directory is told from the real one only by a leader that knows how far it had come, so there must be one, and
-   * it must go on: DESIGN 3.6 promises no more.
+   * it must go on: the guarantees promise no more.
    */
   oldCopy(host: StoreHost, forMs: number, isWhole: boolean): boolean {
     const { leader, world, net, keptDown, stores, allocs } = this.#cluster;

@@ -1,6 +1,6 @@
 import type { DataDir, Identity, Quarantine } from '../../src/store/storage/data-dir.js';
 import type { Database, Disk, DiskFile, Operation } from '../../src/store/storage/database.js';
-import { DamageError } from '../../src/store/storage/errors.js';
+import { CorruptionError } from '../../src/store/storage/errors.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { SimProcess } from './process.js';
 
@@ -81,7 +81,8 @@ export class SimDisk {
     return {
       openDatabase: () => {
         const { isReady } = this.#content;
-        if (this.#content.database === undefined && isReady) return Promise.reject(new DamageError('the database cannot be opened: CURRENT is gone'));
+        if (this.#content.database === undefined && isReady)
+          return Promise.reject(new CorruptionError('the database cannot be opened: CURRENT is gone'));
         this.#content.database ??= new Map();
         return Promise.resolve(this.#databaseFor(process));
       },
@@ -103,7 +104,7 @@ export class SimDisk {
   powerLost(): number {
     for (const { tear } of this.#pending) tear();
     this.#pending.clear();
-    // The marker may lag by one write, so a loss of the very last one alone is not told by it (DESIGN 3.6): two at least go.
+    // The marker may lag by one write, so a loss of the very last one alone is not told by it: two at least go.
     const drawn = this.#random.below(this.#lied.length + 1);
     const lostCount = drawn < 2 ? 0 : drawn;
     for (let count = 0; count < lostCount; count++) this.#undo(this.#lied.pop());

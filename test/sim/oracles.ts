@@ -9,7 +9,7 @@ import type { StoreHost } from './store-host.js';
 /** AllocSvrs are looked at after so many events; each answer of theirs is checked by itself. */
 const ALLOCS_EVERY_EVENTS = 25;
 
-/** The invariants of DESIGN 1 that can be seen from outside, by number; 0 and 1 are checked where calls return. */
+/** The invariants of ARCHITECTURE.md that can be seen from outside, by number; 0 and 1 are checked where calls return. */
 export type ViolationKind =
   | 'uniqueness'
   | 'order'

@@ -54,7 +54,7 @@ interface Due {
 
 /**
  * One run of one process: its clock, its dice, and what is due in it. Killed, nothing of it happens any more. Paused, all that comes
- * due waits; when it goes on it reads its sockets BEFORE it gets to its timers, as libuv does (reliability.md finding 3).
+ * due waits; when it goes on it reads its sockets BEFORE it gets to its timers, as libuv does.
  */
 export class SimProcess {
   readonly name: string;

@@ -9,9 +9,9 @@ import { levelNotesInMemory } from '../../src/store/cluster-level.js';
 import type { StoreEvent } from '../../src/store/events.js';
 import type { StoreNode } from '../../src/store/node.js';
 import { StoreServer } from '../../src/store/server.js';
-import { drawJoinerId } from '../../src/store/storage/data-dir.js';
-import { DamageError } from '../../src/store/storage/errors.js';
-import { LevelStorage } from '../../src/store/storage/raft-storage.js';
+import { drawJoiningId } from '../../src/store/storage/data-dir.js';
+import { CorruptionError } from '../../src/store/storage/errors.js';
+import { DiskStorage } from '../../src/store/storage/raft-storage.js';
 import { SimDisk } from './disk.js';
 import type { SimNet } from './net.js';
 import { type MachineClock, SimProcess } from './process.js';
@@ -136,12 +136,12 @@ export class StoreHost {
     const { quarantine } = this.disk;
     if (quarantine !== undefined) return this.#serveQuarantined(process);
     const { random } = process;
-    const nodeId = this.joins ? drawJoinerId(random) : this.nodeId;
+    const nodeId = this.joins ? drawJoiningId(random) : this.nodeId;
     const dataDir = this.disk.dataDir({ clusterId: this.#settings.clusterId, nodeId, nodeUuid: random.id128() });
     const { identity } = dataDir;
     const begin = this.joins ? ({ type: 'joining' } as const) : ({ type: 'founding', voters: this.#members.map(({ id }) => id) } as const);
     const onFatal = (error: unknown): void => this.#ended(process, error);
-    const opened = await LevelStorage.open(dataDir, begin, onFatal, this.disk.mountedBy(process));
+    const opened = await DiskStorage.open(dataDir, begin, onFatal, this.disk.mountedBy(process));
     if (!process.isAlive) return;
     const { geometry, lease, raiseBy, heartbeatMs, electionMinMs, keepLogEntries, isFoundedByOlder } = this.#settings;
     const server = await StoreServer.serve(
@@ -206,10 +206,10 @@ export class StoreHost {
   /** The process ends, as main would let it: damage is noted first. A broken invariant is a bug whatever came before. */
   #ended(process: SimProcess, error: unknown): void {
     if (!process.isAlive) return;
-    if (error instanceof DamageError && this.disk.quarantine === undefined) {
+    if (error instanceof CorruptionError && this.disk.quarantine === undefined) {
       this.disk.quarantine = { reason: error.message, sinceUnixMs: Math.floor(process.clock.wallMs()) };
       if (this.disk.injuries.length === 0) this.#witness.onBug(this.name, error);
-    } else if (!(error instanceof SeqError) && !(error instanceof DamageError) && !isDiskError(error)) {
+    } else if (!(error instanceof SeqError) && !(error instanceof CorruptionError) && !isDiskError(error)) {
       this.#witness.onBug(this.name, error);
     }
     this.#witness.onEnded(this.name, error);

@@ -1,10 +1,10 @@
 import { Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
 import { SeqError } from '../../src/base/errors.js';
 import type { CallOptions, Channel } from '../../src/rpc/client/channel.js';
-import { type Meant, setMeant } from '../../src/rpc/misdirected.js';
+import { type CallTarget, setTarget } from '../../src/rpc/misdirected.js';
 import type { RpcServer, ServeOptions } from '../../src/rpc/server/server.js';
 import { errorFromWire } from '../../src/rpc/status.js';
-import type { Wire } from '../../src/rpc/transport.js';
+import type { Transport } from '../../src/rpc/transport.js';
 import type { SimNet } from './net.js';
 import type { SimProcess } from './process.js';
 import { openStream } from './stream.js';
@@ -25,9 +25,9 @@ type UnaryHandler = (call: object, callback: (error: ServiceError | null, value?
 export type StreamHandler = (call: unknown) => void;
 
 /** The wire of one process: real messages, encoded and decoded by the real code, over a network that does what a seed says. */
-export function simWire(process: SimProcess, net: SimNet, listeners: Listeners, dialect: Dialect): Wire {
+export function simWire(process: SimProcess, net: SimNet, listeners: Listeners, dialect: Dialect): Transport {
   return {
-    channel: ({ address, meant }) => new SimChannel({ address, meant, process, net, listeners, dialect }),
+    channel: ({ address, target }) => new SimChannel({ address, target, process, net, listeners, dialect }),
     serve: (options) => Promise.resolve(SimServer.start(options, { process, net, listeners, dialect })),
   };
 }
@@ -100,13 +100,13 @@ export class SimServer implements RpcServer {
 export class SimChannel implements Channel {
   readonly address: string;
   readonly ends: Ends;
-  readonly #meant: (() => Meant) | undefined;
+  readonly #target: (() => CallTarget) | undefined;
   #isClosed = false;
   readonly #streams = new Set<{ cancel(): void }>();
 
-  constructor(options: Ends & { readonly address: string; readonly meant: (() => Meant) | undefined }) {
+  constructor(options: Ends & { readonly address: string; readonly target: (() => CallTarget) | undefined }) {
     this.address = options.address;
-    this.#meant = options.meant;
+    this.#target = options.target;
     this.ends = options;
   }
 
@@ -144,7 +144,7 @@ export class SimChannel implements Channel {
   /** What the headers of a call say. */
   metadata(): Metadata {
     const metadata = new Metadata();
-    if (this.#meant !== undefined) setMeant(metadata, this.#meant());
+    if (this.#target !== undefined) setTarget(metadata, this.#target());
     return metadata;
   }
 

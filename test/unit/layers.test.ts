@@ -32,12 +32,14 @@ const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   yaml: /^(cli|config)\//,
   zod: /^config\//,
   'csv-parse': /^cli\/import\/tables\.ts$/,
+  'modern-tar': /^cli\/commands\/debug-bundle\.ts$/,
   ioredis: /^cli\/import\/redis\.ts$/,
   pino: /^telemetry\//,
   'prom-client': /^telemetry\//,
 };
-/** Same input, same output: no clock, no dice, no waiting, no outside world. */
+/** Same input, same output: no clock, no randomness, no waiting, no outside world. */
 const PURE = [
+  /^client\/(retry-policy|order-checker|routing\/(table|reply-validator)|transport\/frame)/,
   /^(model|verify|store\/state)\//,
   /^raft\/(?!driver\/(driver|writer|pending))/,
   /^arbiter\/(?!arbiter|leader-term|operator-requests|port)/,
@@ -48,7 +50,7 @@ const IMPURE = /\bawait\b|\basync\b|\bsystemClock\b|\bsystemRandom\b|['"]node:(?
 const CLOCK_OR_DICE =
   /\bDate\.|\bnew Date\b|\bperformance\.|\bhrtime\b|\bset(Timeout|Interval|Immediate)\b|\bAbortSignal\.timeout|Math\.random|random(Bytes|UUID|Int)|node:timers/;
 
-describe('the house', () => {
+describe('the layers', () => {
   const sources = readdirSync(join(projectRoot, 'src'), { recursive: true, encoding: 'utf8' })
     .map((path) => path.replaceAll('\\', '/'))
     .filter((path) => path.endsWith('.ts'))
@@ -67,6 +69,14 @@ describe('the house', () => {
     expect(wrong).to.deep.equal([]);
   });
 
+  it('has no import circle, type imports included', () => {
+    const edges = imports
+      .filter(({ target }) => target.startsWith('.'))
+      .map(({ path, target }) => ({ from: path, to: posix.join(posix.dirname(path), target).replace(/\.js$/, '.ts') }));
+    expect(inCircles(edges)).to.deep.equal([]);
+    expect(inCircles([...edges, { from: 'base/assert.ts', to: 'client/client.ts' }])).to.not.deep.equal([]);
+  });
+
   it('keeps each package in its place', () => {
     const wrong = imports.filter(({ path, target }) => {
       const name = target.split('/', target.startsWith('@') ? 2 : 1).join('/');
@@ -75,7 +85,7 @@ describe('the house', () => {
     expect(wrong).to.deep.equal([]);
   });
 
-  it('keeps clocks and dice in base', () => {
+  it('keeps clocks and randomness in base', () => {
     expect(offences(handMade, (path) => !path.startsWith('base/'), CLOCK_OR_DICE)).to.deep.equal([]);
   });
 
@@ -84,11 +94,11 @@ describe('the house', () => {
     expect(offences(handMade, (path) => path !== 'base/clock.ts', timers)).to.deep.equal([]);
   });
 
-  it('lets only the composition roots pick the real clock and dice: cli, and what users import', () => {
+  it('lets only the composition roots pick the real clock and randomness: cli, and what users import', () => {
     expect(offences(handMade, (path) => !/^(base|cli|daemon|client)\//.test(path), /\bsystem(Clock|Random)\b/)).to.deep.equal([]);
   });
 
-  it('keeps await, clocks, dice and the outside world out of pure files', () => {
+  it('keeps await, clocks, randomness and the outside world out of pure files', () => {
     expect(offences(handMade, (path) => PURE.some((pure) => pure.test(path)), IMPURE)).to.deep.equal([]);
   });
 
@@ -99,6 +109,16 @@ describe('the house', () => {
 });
 
 type Source = { readonly path: string; readonly text: string };
+
+type Edge = { readonly from: string; readonly to: string };
+
+/** Removes imports that start or end a chain until none is left to remove: what remains lies on a circle, or between two. */
+function inCircles(edges: readonly Edge[]): readonly Edge[] {
+  const importers = new Set(edges.map(({ from }) => from));
+  const imported = new Set(edges.map(({ to }) => to));
+  const inner = edges.filter(({ from, to }) => imported.has(from) && importers.has(to));
+  return inner.length === edges.length ? edges : inCircles(inner);
+}
 
 function offences(sources: readonly Source[], isBound: (path: string) => boolean, rule: RegExp): string[] {
   return sources

@@ -7,124 +7,123 @@ import type { UnderWay } from '../../base/under-way.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
-import type { Handlers } from '../../rpc/server/server.js';
-import type { AllocNode } from '../node.js';
-import type { Confirmed, Patience } from '../types.js';
-import { type FrameServer, routeFor, tooManyWait, type WaitingOp } from './frame.js';
+import type { Handlers } from '../../rpc/server/service.js';
+import { type AllocNode, refusalOf } from '../node.js';
+import type { Confirmed, WaitContext } from '../types.js';
+import { type FrameServer, routingUpdateFor } from './frame.js';
 import type { Quota } from './limits.js';
-import { LateAnswers } from './pending-operations.js';
+import { PendingOperations, tooManyPending, type WaitingOp } from './pending-operations.js';
 
-/** Frames of one stream that are not answered whole; with so many nothing more is read of it. */
+/** Reading from a stream pauses while this many of its frames are not fully answered. */
 export const FRAMES_PENDING_MAX = 64;
 
-/** What has been served on Exchange streams, since the process started. */
-export interface ExchangeFigures {
+/**
+ * How long reading pauses after a frame is rejected for quota or overload. Each OPS_PER_COOLDOWN operations in the
+ * frame add the same time again, because a large frame costs more to read and reject.
+ */
+export const COOLDOWN_MS = 50;
+const OPS_PER_COOLDOWN = 256;
+
+/** Totals over all Exchange streams since the process started. */
+export interface ExchangeStats {
   streamCount: number;
   frameCount: number;
   opCount: number;
-  /** Operations that could not be answered at once. */
+  /** Operations that could not be answered immediately. */
   lateOpCount: number;
-  /** Operations that have an answer, and those of them whose answer is an error, by code. */
+  /** Answered operations, including the failed ones that `failedCounts` breaks down by code. */
   answeredCount: number;
   readonly failedCounts: Readonly<Record<ErrorCode, number>>;
-  /** From a frame to each of its replies; most have one. */
+  /** Latency from a frame to each of its replies. Most frames have one reply. */
   readonly replies: DurationCounts;
-  /** Operations that were refused because their caller had used up what it may take, unary calls included. */
+  /** Operations rejected because their caller exceeded its quota, including unary calls. */
   overQuotaCount: number;
 }
 
-export interface ExchangeOptions {
+interface ExchangeStreamOptions {
   readonly node: AllocNode;
   readonly frames: FrameServer;
-  /** Of all streams. */
-  readonly turns: FairQueue;
-  /** The same: frames that came when their turn was long enough. */
-  readonly pace: FairQueue;
-  /** The same: those whose rest is over, one in a turn, for thousands may have been told to rest in the same moment. */
-  readonly rests: FairQueue;
-  /** Who sends: all streams of one caller have one share of the time. */
+  /** Continues deferred work, one task per turn. All streams share the three queues. */
+  readonly workQueue: FairQueue;
+  /** Holds frames that arrived after the time budget of their turn was spent. */
+  readonly frameQueue: FairQueue;
+  /** Resumes one stream per turn after a cooldown, because thousands of cooldowns may end together. */
+  readonly cooldownQueue: FairQueue;
+  /** Identifies the caller. All streams of one caller get a single share of the serving time. */
   readonly caller: string;
   readonly clock: Clock;
   readonly handlers: Handlers;
-  readonly figures: ExchangeFigures;
-  /** Every frame is STRICT, whatever it says itself. */
+  readonly stats: ExchangeStats;
+  /** Treats every frame as STRICT. */
   readonly isStrict: boolean;
-  /** What its caller may take; undefined: as much as it likes. */
+  /** `undefined` if the caller has no quota. */
   readonly quota: Quota | undefined;
-  /** Waits for a table that the caller has heard of; undefined: there is nothing to wait for. */
-  readonly whenHeard: (frame: OpsFrame, patience: Patience) => Promise<void> | undefined;
-  readonly onOver: (exchange: Exchange) => void;
+  /** Waits briefly for a table version. Returns `undefined` if no wait is needed or allowed. */
+  readonly waitForTable: (version: Version, context: WaitContext) => Promise<void> | undefined;
+  readonly onClosed: (exchange: ExchangeStream) => void;
 }
 
-/**
- * A caller who was told to come back later, for its quota or because too many wait, is not read on before this time, in ms; for so many operations of
- * the refused frame as long again, for a large one costs more to read and to refuse.
- */
-export const REFUSED_REST_MS = 50;
-const REFUSED_OPS_PER_REST = 256;
-
-/** A frame on its way. */
-interface Course {
+/** A frame that is being served. */
+interface FrameState {
   readonly frame: OpsFrame;
-  readonly patience: Patience;
+  readonly context: WaitContext;
   readonly startMs: number;
-  /** Of a STRICT frame. */
+  /** Set only for a STRICT frame. */
   confirmed: Confirmed | undefined;
-  /** How much of it goes on after the turn in which it came. */
+  /** Number of the frame's parts that continue in later turns. */
   partCount: number;
 }
 
 /**
- * One stream of frames. What can be answered at once is, before the next frame is looked at; a caller that does not read its replies,
- * or has too many frames under way, is not read either, so that it holds no more memory than that.
+ * The server side of one Exchange stream. It answers what it can immediately, before it reads the next frame. To bound
+ * memory, reading pauses while the caller does not read its replies or has too many frames pending.
  */
-export class Exchange {
-  readonly #options: ExchangeOptions;
+export class ExchangeStream {
+  readonly #options: ExchangeStreamOptions;
   readonly #stream: OpsServerStream;
-  /** By their ids, the frames that are not answered whole. */
-  readonly #pending = new Map<number, Course>();
-  /** Of the newest table that this stream has brought: it comes once, whatever the frames say that were sent before it arrived. */
-  #toldVersion: Version = NO_VERSION;
-  /** By their ids, of those frames that belong to a sampled trace. */
+  /** Frames that are not fully answered, by id. */
+  readonly #pending = new Map<number, FrameState>();
+  /** The newest table version sent on this stream. Frames already in flight must not cause it to be sent again. */
+  #sentVersion: Version = NO_VERSION;
+  /** Spans of the frames that belong to a sampled trace, by frame id. */
   readonly #spans = new Map<number, Span>();
-  #isOver = false;
+  #isClosed = false;
   #isEnding = false;
-  /** What was written was not taken yet. */
+  /** The write buffer is full. */
   #isFull = false;
-  /** A frame that takes long goes on in the next turn. */
-  #isResting = false;
-  /** While its caller is to come back later: ends the wait until it is read on. */
-  #endRest: (() => void) | undefined;
+  /** Reading is paused until a frame continues in a later turn. */
+  #isYielding = false;
+  /** Cancels the cooldown timer. `undefined` unless the stream is in a cooldown. */
+  #cancelCooldown: (() => void) | undefined;
 
-  constructor(stream: OpsServerStream, options: ExchangeOptions) {
+  constructor(stream: OpsServerStream, options: ExchangeStreamOptions) {
     this.#stream = stream;
     this.#options = options;
-    options.figures.streamCount += 1;
+    options.stats.streamCount += 1;
     const tracing = Tracing.find();
-    stream.on('data', (frame: OpsFrame | SeqError) => (tracing === undefined ? this.#onFrame(frame) : this.#onFrameOf(frame, tracing)));
+    stream.on('data', (frame: OpsFrame | SeqError) => (tracing === undefined ? this.#onFrame(frame) : this.#onTracedFrame(frame, tracing)));
     stream.on('drain', () => this.#onDrain());
     stream.on('end', () => this.#onEnd());
-    stream.on('cancelled', () => this.#over());
-    stream.on('close', () => this.#over());
+    stream.on('cancelled', () => this.#markClosed());
+    stream.on('close', () => this.#markClosed());
   }
 
-  /** Nothing is read while one of the others is not 0, or too many frames wait. */
   get underWay(): UnderWay {
-    const restCount = Number(this.#isResting) + Number(this.#endRest !== undefined);
-    return { frames: this.#pending.size, restingStreams: restCount, fullStreams: Number(this.#isFull), spans: this.#spans.size };
+    const pauseCount = Number(this.#isYielding) + Number(this.#cancelCooldown !== undefined);
+    return { frames: this.#pending.size, pausedStreams: pauseCount, fullStreams: Number(this.#isFull), spans: this.#spans.size };
   }
 
-  /** Ends it with a status that says why. */
-  refuse(error: SeqError): void {
-    if (this.#isOver) return;
-    this.#over();
+  /** Ends the stream with an error status. Any error but a SeqError is a bug, whose details are not sent. */
+  refuse(error: unknown): void {
+    if (this.#isClosed) return;
+    this.#markClosed();
     this.#options.handlers.refuse(this.#stream, error);
   }
 
-  /** Somebody wants spans: a frame that brings the context of a sampled trace is served as a span of it, until its last operation is answered. */
-  #onFrameOf(frame: OpsFrame | SeqError, tracing: Tracing): void {
+  /** Serves a frame of a sampled trace inside a span that lasts until its last operation is answered. */
+  #onTracedFrame(frame: OpsFrame | SeqError, tracing: Tracing): void {
     if (frame instanceof SeqError || frame.traceparent === '') return this.#onFrame(frame);
-    const span = tracing.served('seqsvr.v1.SeqService/Exchange', frame.traceparent, { 'seqsvr.operation_count': frame.opCount });
+    const span = tracing.startServerSpan('seqsvr.v1.SeqService/Exchange', frame.traceparent, { 'seqsvr.operation_count': frame.opCount });
     if (span === undefined || this.#spans.has(frame.id)) return this.#onFrame(frame);
     this.#spans.set(frame.id, span);
     tracing.within(span, () => this.#onFrame(frame));
@@ -137,167 +136,167 @@ export class Exchange {
   }
 
   #onFrame(frame: OpsFrame | SeqError): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     if (frame instanceof SeqError) return this.refuse(frame);
-    const { clock, pace, caller } = this.#options;
+    const { clock, frameQueue, caller } = this.#options;
     const now = clock.now();
-    if (pace.tryStart(now.monoMs)) return this.#take(frame, now);
-    this.#isResting = true;
+    if (frameQueue.tryStart(now.monoMs)) return this.#admit(frame, now);
+    this.#isYielding = true;
     this.#stream.pause();
-    pace.enqueue(() => {
-      this.#isResting = false;
-      if (this.#isOver) return;
-      this.#take(frame, clock.now());
+    frameQueue.enqueue(() => {
+      this.#isYielding = false;
+      if (this.#isClosed) return;
+      this.#admit(frame, clock.now());
       this.#resume();
     }, caller);
   }
 
-  #take(frame: OpsFrame, now: Instant): void {
-    if (this.#pending.has(frame.id)) return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${frame.id} is not answered yet, and came again`));
-    const { figures, whenHeard, isStrict, quota } = this.#options;
-    figures.frameCount += 1;
-    figures.opCount += frame.opCount;
+  #admit(frame: OpsFrame, now: Instant): void {
+    if (this.#pending.has(frame.id)) return this.refuse(new SeqError('INVALID_ARGUMENT', `frame ${frame.id} was sent again before it was answered`));
+    const { node, stats, waitForTable, isStrict, quota } = this.#options;
+    stats.frameCount += 1;
+    stats.opCount += frame.opCount;
     const timeoutMs = frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : Math.min(frame.timeoutMs, OPS_TIMEOUT_MAX_MS);
-    const patience: Patience = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isOver };
-    const course: Course = { frame, patience, startMs: now.monoMs, confirmed: undefined, partCount: 0 };
+    const context: WaitContext = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isClosed };
+    const state: FrameState = { frame, context, startMs: now.monoMs, confirmed: undefined, partCount: 0 };
     const overQuota = quota?.refusal(frame.opCount, now.monoMs);
     if (overQuota !== undefined) {
-      figures.overQuotaCount += frame.opCount;
-      return this.#refuseForNow(course, overQuota);
+      stats.overQuotaCount += frame.opCount;
+      return this.#refuseAndCoolDown(state, overQuota);
     }
-    const heard = whenHeard(frame, patience);
-    if (heard === undefined && !frame.strict && !isStrict) return this.#serve(course, now, 0);
-    if (!this.#options.frames.entered(frame.opCount)) return this.#refuseForNow(course, tooManyWait());
-    this.#begin(course);
-    void this.#serveLater(course, heard).catch((error: unknown) => this.#fail(error));
+    const isBehind = isNewer(frame.heardVersion, node.routing.table?.version ?? NO_VERSION);
+    const tableWait = isBehind ? waitForTable(frame.heardVersion, context) : undefined;
+    if (tableWait === undefined && !frame.strict && !isStrict) return this.#serve(state, now, 0);
+    if (!this.#options.frames.tryAddPending(frame.opCount)) return this.#refuseAndCoolDown(state, tooManyPending());
+    this.#beginPart(state);
+    void this.#serveLater(state, tableWait).catch((error: unknown) => this.refuse(error));
   }
 
-  /** Answers what it can and leaves the rest for later: what must wait, and what would take too long for one turn. */
-  #serve(course: Course, now: Instant, from: number): void {
-    const { frame, confirmed } = course;
-    const { frames, clock, turns, quota, node } = this.#options;
+  /** Answers what it can. Defers operations that must wait or that exceed the budget of this turn. */
+  #serve(state: FrameState, now: Instant, from: number): void {
+    const { frame, confirmed } = state;
+    const { frames, clock, workQueue, quota, node } = this.#options;
     const takenBefore = quota === undefined ? 0 : node.handedOutCount;
     const waiting = frames.serve(frame, { now, confirmed, from });
-    if (quota !== undefined) quota.took(node.handedOutCount - takenBefore + countOf(waiting));
+    if (quota !== undefined) quota.chargeNumbers(node.handedOutCount - takenBefore + countOf(waiting));
     const { stoppedAt } = frames;
-    this.#reply(course);
-    if (waiting.length > 0) this.#wait(course, waiting);
+    this.#sendReply(state);
+    if (waiting.length > 0) this.#wait(state, waiting);
     if (stoppedAt === frame.opCount) return;
-    this.#begin(course);
-    this.#isResting = true;
+    this.#beginPart(state);
+    this.#isYielding = true;
     this.#stream.pause();
-    turns.enqueue(() => {
-      this.#isResting = false;
-      if (this.#isOver) return;
-      this.#serve(course, clock.now(), stoppedAt);
-      this.#done(course);
-      // It may wait for long yet, and others need not.
+    workQueue.enqueue(() => {
+      this.#isYielding = false;
+      if (this.#isClosed) return;
+      this.#serve(state, clock.now(), stoppedAt);
+      this.#endPart(state);
+      // The frame may still have waiting operations, which must not block later frames.
       this.#resume();
     });
   }
 
-  /** What it sends next waits in its own connection, and costs nothing here. */
-  #refuseForNow(course: Course, error: SeqError): void {
-    this.#refuseAll(course, error);
-    if (this.#endRest !== undefined) return;
+  /** Rejects a frame and pauses reading. Further frames then wait in the caller's connection at no cost to us. */
+  #refuseAndCoolDown(state: FrameState, error: SeqError): void {
+    this.#refuseAll(state, error);
+    if (this.#cancelCooldown !== undefined) return;
     this.#stream.pause();
-    const restMs = REFUSED_REST_MS * (1 + Math.floor(course.frame.opCount / REFUSED_OPS_PER_REST));
-    const { clock, rests, caller } = this.#options;
-    const goOn = (): void => {
-      this.#endRest = undefined;
-      if (!this.#isOver) this.#resume();
+    const cooldownMs = COOLDOWN_MS * (1 + Math.floor(state.frame.opCount / OPS_PER_COOLDOWN));
+    const { clock, cooldownQueue, caller } = this.#options;
+    const endCooldown = (): void => {
+      this.#cancelCooldown = undefined;
+      if (!this.#isClosed) this.#resume();
     };
-    this.#endRest = clock.after(restMs, () => rests.enqueue(goOn, caller));
+    this.#cancelCooldown = clock.after(cooldownMs, () => cooldownQueue.enqueue(endCooldown, caller));
   }
 
-  #refuseAll(course: Course, error: SeqError): void {
-    this.#options.frames.refuse(course.frame, error);
-    this.#reply(course);
+  #refuseAll(state: FrameState, error: SeqError): void {
+    this.#options.frames.refuse(state.frame, error);
+    this.#sendReply(state);
   }
 
-  /** After a table that is on its way, or after ownership was confirmed. */
-  async #serveLater(course: Course, heard: Promise<void> | undefined): Promise<void> {
-    const { frames, clock, turns, isStrict } = this.#options;
-    const { frame, patience } = course;
+  /** Serves a frame after a newer table has arrived or ownership has been confirmed. */
+  async #serveLater(state: FrameState, tableWait: Promise<void> | undefined): Promise<void> {
+    const { frames, clock, workQueue, isStrict } = this.#options;
+    const { frame, context } = state;
     let confirmed: Confirmed | SeqError | undefined;
     try {
-      await heard;
-      if (frame.strict || isStrict) confirmed = await this.#confirm(frame, patience);
-      // What it waited for came for many frames at once.
-      await turns.yield();
+      await tableWait;
+      if (frame.strict || isStrict) confirmed = await this.#confirm(frame, context);
+      // Many frames wake up together, so each continues in its own turn.
+      await workQueue.yield();
     } finally {
-      frames.left(frame.opCount);
+      frames.removePending(frame.opCount);
     }
-    if (this.#isOver) return;
-    if (confirmed instanceof SeqError) this.#refuseAll(course, confirmed);
+    if (this.#isClosed) return;
+    if (confirmed instanceof SeqError) this.#refuseAll(state, confirmed);
     else {
-      course.confirmed = confirmed;
-      this.#serve(course, clock.now(), 0);
+      state.confirmed = confirmed;
+      this.#serve(state, clock.now(), 0);
     }
-    this.#done(course);
+    this.#endPart(state);
   }
 
-  async #confirm(frame: OpsFrame, patience: Patience): Promise<Confirmed | SeqError> {
+  async #confirm(frame: OpsFrame, context: WaitContext): Promise<Confirmed | SeqError> {
     const { node, frames } = this.#options;
     try {
-      return await node.confirm(frames.sectionsOf(frame), patience);
+      return await node.confirm(frames.sectionsOf(frame), context);
     } catch (error) {
-      if (SeqError.is(error)) return error;
-      throw error;
+      return refusalOf(error);
     }
   }
 
-  #wait(course: Course, waiting: readonly WaitingOp[]): void {
-    this.#begin(course);
-    const { node, frames, figures, turns } = this.#options;
-    const { patience, confirmed } = course;
-    figures.lateOpCount += waiting.length;
-    const late = new LateAnswers({
+  #wait(state: FrameState, waiting: readonly WaitingOp[]): void {
+    this.#beginPart(state);
+    const { node, frames, stats, workQueue } = this.#options;
+    const { context, confirmed } = state;
+    stats.lateOpCount += waiting.length;
+    const pending = new PendingOperations({
       node,
-      turns,
+      workQueue,
       waiting,
-      patience,
+      context,
       confirmed,
-      flush: (write) => {
-        frames.draft.begin();
-        write(frames.draft);
-        this.#reply(course);
+      flush: (settled) => {
+        frames.reply.begin();
+        for (const { index, outcome } of settled) frames.reply.add(index, outcome, node.table?.version);
+        this.#sendReply(state);
       },
     });
-    void late
+    void pending
       .run()
-      .finally(() => frames.left(waiting.length))
+      .finally(() => frames.removePending(waiting.length))
       .then(
-        () => this.#done(course),
-        (error: unknown) => this.#fail(error),
+        () => this.#endPart(state),
+        (error: unknown) => this.refuse(error),
       );
   }
 
-  #begin(course: Course): void {
-    course.partCount += 1;
-    this.#pending.set(course.frame.id, course);
+  #beginPart(state: FrameState): void {
+    state.partCount += 1;
+    this.#pending.set(state.frame.id, state);
     if (this.#pending.size >= FRAMES_PENDING_MAX) this.#stream.pause();
   }
 
-  #done(course: Course): void {
-    course.partCount -= 1;
-    if (this.#isOver || course.partCount > 0) return;
-    this.#pending.delete(course.frame.id);
-    this.#endSpan(course.frame.id);
+  #endPart(state: FrameState): void {
+    state.partCount -= 1;
+    if (this.#isClosed || state.partCount > 0) return;
+    this.#pending.delete(state.frame.id);
+    this.#endSpan(state.frame.id);
     if (this.#isEnding && this.#pending.size === 0) return this.#end();
     this.#resume();
   }
 
-  /** Writes what the draft has, if it has anything. A table that the caller does not have rides on it. */
-  #reply(course: Course): void {
-    const { node, frames, figures, clock } = this.#options;
-    if (this.#isOver || frames.draft.answerCount === 0) return;
-    figures.answeredCount += frames.draft.answerCount;
-    figures.replies.add(clock.nowMs() - course.startMs);
-    const { id, opCount, routingVersion } = course.frame;
-    const route = routeFor(node, isNewer(this.#toldVersion, routingVersion) ? this.#toldVersion : routingVersion);
-    if (route !== undefined && node.table !== undefined) this.#toldVersion = node.table.version;
-    if (this.#stream.write(frames.draft.encode({ id, opCount, route }))) return;
+  /** Sends the answers built so far, if any, with a routing update if the caller's table is stale. */
+  #sendReply(state: FrameState): void {
+    const { node, frames, stats, clock } = this.#options;
+    if (this.#isClosed || frames.reply.answerCount === 0) return;
+    stats.answeredCount += frames.reply.answerCount;
+    stats.replies.add(clock.nowMs() - state.startMs);
+    const { id, opCount, routingVersion } = state.frame;
+    const route = routingUpdateFor(node.routing, isNewer(this.#sentVersion, routingVersion) ? this.#sentVersion : routingVersion);
+    if (route !== undefined && node.table !== undefined) this.#sentVersion = node.table.version;
+    if (this.#stream.write(frames.reply.encode({ id, opCount, route }))) return;
     this.#isFull = true;
     this.#stream.pause();
   }
@@ -308,7 +307,7 @@ export class Exchange {
   }
 
   #resume(): void {
-    if (!this.#isFull && !this.#isResting && this.#endRest === undefined && this.#pending.size < FRAMES_PENDING_MAX) this.#stream.resume();
+    if (!this.#isFull && !this.#isYielding && this.#cancelCooldown === undefined && this.#pending.size < FRAMES_PENDING_MAX) this.#stream.resume();
   }
 
   #onEnd(): void {
@@ -317,30 +316,23 @@ export class Exchange {
   }
 
   #end(): void {
-    this.#over();
+    this.#markClosed();
     this.#stream.end();
   }
 
-  /** A bug: the caller learns only that. */
-  #fail(error: unknown): void {
-    if (this.#isOver) return;
-    this.#over();
-    this.#options.handlers.refuse(this.#stream, error);
-  }
-
-  #over(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
-    this.#endRest?.();
+  #markClosed(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#cancelCooldown?.();
     for (const id of this.#spans.keys()) this.#endSpan(id);
-    this.#options.figures.streamCount -= 1;
-    this.#options.onOver(this);
+    this.#options.stats.streamCount -= 1;
+    this.#options.onClosed(this);
   }
 }
 
-/** Numbers that will be handed out, unless their wait ends in an error: what is asked for counts. */
+/** Sums the numbers that waiting operations request. The quota is charged even if the wait later fails. */
 function countOf(waiting: readonly WaitingOp[]): number {
   let count = 0;
-  for (const { ask } of waiting) count += ask.count;
+  for (const { request } of waiting) count += request.count;
   return count;
 }

@@ -6,28 +6,37 @@ import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
 import { ADVANCE_MAX } from '../counters/counters.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 
-/** Callers whose use is remembered; beyond it the one that came longest ago begins anew. */
+/** Maximum number of tracked callers. Above it, the least recently seen caller is evicted and starts afresh. */
 export const CALLERS_MAX = 10_000;
-/** No caller is told to wait longer than this, in ms, however deep its debt: limits may be lifted meanwhile. */
-export const QUOTA_RETRY_AFTER_MAX_MS = 10_000;
+/** Upper bound on retry hints, however large the debt, because an operator may relax the limits meanwhile. */
+export const RETRY_AFTER_MAX_MS = 10_000;
 
-/** What each caller may do. 0: as much as it likes. */
-export interface Limits {
+/** Ranges up to this size are not limited. Two million of them a second would take 146 years to exhaust a counter. */
+export const FREE_COUNT_MAX = 1_000;
+/** The default rate at which a uid or a section may advance. At this rate a counter lasts 136 years. */
+const DEFAULT_LIFT_PER_SECOND = 2 ** 31;
+/** The allowance of this period may be used in one burst. By default that is 2^46, the most that an import adds. */
+export const LIFT_BURST_MS = 2 ** 15 * 1_000;
+/** Maximum number of tracked uids. An evicted uid starts afresh but is still bound by its section's limit. */
+export const UIDS_MAX = 10_000;
+
+/** The rate limits of each caller. A rate of 0 means unlimited. */
+export interface QuotaLimits {
   readonly operationsPerSecond: number;
-  /** Numbers handed out, which a range takes many of at once. */
+  /** Counts every number of a range. */
   readonly numbersPerSecond: number;
-  /** As much as this time brings may come at once, in ms. */
+  /** A caller may use the allowance of this period in one burst. */
   readonly burstMs: number;
 }
 
-/** What one caller uses, whatever it calls by. */
+/** The usage of one caller over all protocols and connections. */
 export class Quota {
   readonly #caller: string;
-  readonly #limits: Limits;
+  readonly #limits: QuotaLimits;
   readonly #operations: TokenBucket | undefined;
   readonly #numbers: TokenBucket | undefined;
 
-  constructor(caller: string, limits: Limits, nowMs: number) {
+  constructor(caller: string, limits: QuotaLimits, nowMs: number) {
     const bucket = (perSecond: number): TokenBucket | undefined =>
       perSecond === 0 ? undefined : new TokenBucket({ perSecond, burst: (perSecond * limits.burstMs) / 1_000 }, nowMs);
     this.#caller = caller;
@@ -36,7 +45,7 @@ export class Quota {
     this.#numbers = bucket(limits.numbersPerSecond);
   }
 
-  /** Undefined: so many operations may go on, and are counted. Otherwise RESOURCE_EXHAUSTED, and nothing is counted. */
+  /** Charges the operations and returns `undefined`, or charges nothing and returns RESOURCE_EXHAUSTED. */
   refusal(opCount: number, nowMs: number): SeqError | undefined {
     const { operationsPerSecond, numbersPerSecond } = this.#limits;
     const opsWaitMs = this.#operations?.waitMs(nowMs) ?? 0;
@@ -47,24 +56,24 @@ export class Quota {
     return undefined;
   }
 
-  /** So many numbers went to it, or will. */
-  took(numberCount: number): void {
+  /** Charges numbers that the caller has received or is waiting for. */
+  chargeNumbers(numberCount: number): void {
     this.#numbers?.take(numberCount);
   }
 
   #exhausted(what: string, waitMs: number): SeqError {
     const message = `${this.#caller} may take ${what} a second, and has taken more`;
-    return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: Math.min(waitMs, QUOTA_RETRY_AFTER_MAX_MS) });
+    return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: Math.min(waitMs, RETRY_AFTER_MAX_MS) });
   }
 }
 
 /** The quotas of all callers of one AllocSvr. */
 export class Quotas {
-  readonly #limits: Limits;
-  /** In the order in which they were last looked up. */
+  readonly #limits: QuotaLimits;
+  /** Ordered from least to most recently used. */
   readonly #quotas = new Map<string, Quota>();
 
-  constructor(limits: Limits) {
+  constructor(limits: QuotaLimits) {
     this.#limits = limits;
   }
 
@@ -72,45 +81,34 @@ export class Quotas {
     const quota = this.#quotas.get(caller) ?? new Quota(caller, this.#limits, nowMs);
     this.#quotas.delete(caller);
     this.#quotas.set(caller, quota);
-    if (this.#quotas.size > CALLERS_MAX) this.#forgetFirst();
+    if (this.#quotas.size > CALLERS_MAX) this.#evictOldest();
     return quota;
   }
 
-  #forgetFirst(): void {
+  #evictOldest(): void {
     const [first] = this.#quotas.keys();
     if (first !== undefined) this.#quotas.delete(first);
   }
 }
 
-/** Undefined: nothing is limited. */
-export function quotasOf(limits: Limits): Quotas | undefined {
+/** Returns `undefined` if no rate is limited. */
+export function callerQuotas(limits: QuotaLimits): Quotas | undefined {
   return limits.operationsPerSecond === 0 && limits.numbersPerSecond === 0 ? undefined : new Quotas(limits);
 }
 
-/** Ranges up to here are not looked at: two million of them a second would need 146 years to end a counter. */
-export const FREE_COUNT_MAX = 1_000;
-/** By how much ranges and advances lift a uid or a section in a second unless configured: a counter lasts 136 years then. */
-export const DEFAULT_LIFT_PER_SECOND = 2 ** 31;
-/** After a rest they may lift it at once as far as this time brings, in ms: by default 2^46, the furthest that an import lifts a counter. */
-export const LIFT_BURST_MS = 2 ** 15 * 1_000;
-/** Uids that are remembered. One that is forgotten begins anew, and still never gets above what its section may. */
-export const UIDS_MAX = 10_000;
-/** Nobody is told to wait longer than this, in ms, however far a counter was lifted: limits may be raised meanwhile. */
-const RETRY_AFTER_MAX_MS = 10_000;
-
-/** How much of a counter one call may use up, and all calls together. */
-export interface BurnLimits {
+/** Limits how much of a counter is used up by one call, and by all calls together. */
+export interface AdvanceLimits {
   /** Numbers in one range, in [FREE_COUNT_MAX, RANGE_COUNT_MAX]. */
   readonly rangeMax: number;
-  /** How far one advance lifts a counter, at most ADVANCE_MAX. */
+  /** The largest step of one advance, at most ADVANCE_MAX. */
   readonly advanceMax: number;
-  /** Numbers a second by which ranges and advances lift the counter of one uid. 0: as many as they like. */
+  /** The rate at which ranges and advances may move the counter of one uid. 0 means unlimited. */
   readonly uidLiftPerSecond: number;
-  /** The same for the highest counter of one section, for a crash lifts all others up to it. */
+  /** The rate limit for a section's highest counter. After a crash, all its uids continue above that counter. */
   readonly sectionLiftPerSecond: number;
 }
 
-export const DEFAULT_BURN_LIMITS: BurnLimits = {
+export const DEFAULT_ADVANCE_LIMITS: AdvanceLimits = {
   rangeMax: RANGE_COUNT_MAX,
   advanceMax: Number(ADVANCE_MAX),
   uidLiftPerSecond: DEFAULT_LIFT_PER_SECOND,
@@ -118,52 +116,52 @@ export const DEFAULT_BURN_LIMITS: BurnLimits = {
 };
 
 /**
- * Keeps callers from burning numbers: a counter has 2^63 and never gets one back. What takes few at a time does not come here. No counter stands above the
- * highest of its section, so the limit of the section holds for each of its uids, whichever and however many are attacked.
+ * Keeps callers from exhausting a counter, which has 2^63 numbers and never reuses one. Small ranges bypass it. No
+ * counter exceeds the highest of its section, so the section's limit holds however many uids a caller targets.
  */
-export class BurnGuard {
-  /** Ranges and advances that were refused because too much was burned. */
+export class AdvanceLimiter {
+  /** Ranges and advances rejected for exceeding a rate. */
   refusedCount = 0;
   readonly #clock: Pick<Clock, 'nowMs'>;
-  readonly #limits: BurnLimits;
-  /** Each goes with its allocator, which is far larger. */
-  readonly #ofSection = new WeakMap<SectionAllocator, TokenBucket>();
-  /** By section and slot, in the order in which they came last. */
-  readonly #ofUid = new Map<string, TokenBucket>();
+  readonly #limits: AdvanceLimits;
+  /** Needs no bound, because each bucket is freed with its much larger allocator. */
+  readonly #sectionBuckets = new WeakMap<SectionAllocator, TokenBucket>();
+  /** Keyed by section and slot, and ordered from least to most recently used. */
+  readonly #uidBuckets = new Map<string, TokenBucket>();
 
-  constructor(clock: Pick<Clock, 'nowMs'>, limits: BurnLimits) {
+  constructor(clock: Pick<Clock, 'nowMs'>, limits: AdvanceLimits) {
     this.#clock = clock;
     this.#limits = limits;
   }
 
-  /** As SectionAllocator.take(). Throws INVALID_ARGUMENT for a range that is too long here, RESOURCE_EXHAUSTED when too much was burned. */
+  /** Limits SectionAllocator.take(). Throws INVALID_ARGUMENT above `rangeMax` and RESOURCE_EXHAUSTED above a rate. */
   take(allocator: SectionAllocator, slot: Slot, count: number): Seq | undefined {
     const { rangeMax } = this.#limits;
     if (count > rangeMax) {
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `this AllocSvr hands out at most ${rangeMax} numbers at once (limits.rangeMax), got ${count}: ask several times`,
+        `this AllocSvr hands out at most ${rangeMax} numbers at once (limits.rangeMax), got ${count}: split the request`,
       );
     }
-    return this.#watched(allocator, slot, () => allocator.take(slot, count));
+    return this.#limited(allocator, slot, () => allocator.take(slot, count));
   }
 
-  /** As SectionAllocator.advance(). Throws as take() does. */
+  /** Limits SectionAllocator.advance(). Throws INVALID_ARGUMENT above `advanceMax`, RESOURCE_EXHAUSTED above a rate. */
   advance(allocator: SectionAllocator, slot: Slot, to: bigint): Seq | undefined {
     const { advanceMax } = this.#limits;
     const { seq } = allocator.current(slot);
-    // It stands there already: an import that is repeated burns nothing.
+    // The counter is already there, so a repeated import costs nothing.
     if (to <= seq) return allocator.advance(slot, to);
-    // Past the end of all counters the allocator has the better word.
+    // Above SEQ_MAX the allocator throws a more precise error.
     if (to <= SEQ_MAX && to - seq > BigInt(advanceMax)) {
-      const rule = `this AllocSvr lifts a counter by at most ${advanceMax} at a time (limits.advanceMax)`;
-      throw new SeqError('INVALID_ARGUMENT', `${rule}: it stands at ${seq}, got ${to}; go there in steps, or raise the limit`);
+      const rule = `this AllocSvr advances a counter by at most ${advanceMax} at a time (limits.advanceMax)`;
+      throw new SeqError('INVALID_ARGUMENT', `${rule}: it stands at ${seq}, got ${to}; advance in smaller steps, or raise the limit`);
     }
-    return this.#watched(allocator, slot, () => allocator.advance(slot, to));
+    return this.#limited(allocator, slot, () => allocator.advance(slot, to));
   }
 
-  /** Counts what `lift` does to the counter and to the top of its section. What must wait for a raise changes nothing, and comes again. */
-  #watched<Answer>(allocator: SectionAllocator, slot: Slot, lift: () => Answer): Answer {
+  /** Charges how far `advance` moves the counter and trueMax. A call that must wait for a raise is charged on retry. */
+  #limited<Answer>(allocator: SectionAllocator, slot: Slot, advance: () => Answer): Answer {
     const { uidLiftPerSecond, sectionLiftPerSecond } = this.#limits;
     const nowMs = this.#clock.nowMs();
     const seqBefore = allocator.current(slot).seq;
@@ -178,7 +176,7 @@ export class BurnGuard {
       const what = `section ${allocator.section} stands at ${topBefore}`;
       throw this.#refusal(what, `${sectionLiftPerSecond} numbers a second (limits.sectionLiftPerSecond)`, sectionWaitMs);
     }
-    const answer = lift();
+    const answer = advance();
     uid?.take(Number(allocator.current(slot).seq - seqBefore));
     section?.take(Number(allocator.trueMax - topBefore));
     return answer;
@@ -186,22 +184,22 @@ export class BurnGuard {
 
   #refusal(what: string, limit: string, waitMs: number): SeqError {
     this.refusedCount += 1;
-    const message = `${what}, lifted by more than ${limit}: take up to ${FREE_COUNT_MAX} at a time, wait, or raise the limit`;
+    const message = `${what} and has advanced by more than ${limit}: take up to ${FREE_COUNT_MAX} at a time, wait, or raise the limit`;
     return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: Math.min(waitMs, RETRY_AFTER_MAX_MS) });
   }
 
   #bucketOfSection(allocator: SectionAllocator, nowMs: number): TokenBucket {
-    const bucket = this.#ofSection.get(allocator) ?? bucketOf(this.#limits.sectionLiftPerSecond, nowMs);
-    this.#ofSection.set(allocator, bucket);
+    const bucket = this.#sectionBuckets.get(allocator) ?? bucketOf(this.#limits.sectionLiftPerSecond, nowMs);
+    this.#sectionBuckets.set(allocator, bucket);
     return bucket;
   }
 
   #bucketOfUid(key: string, nowMs: number): TokenBucket {
-    const bucket = this.#ofUid.get(key) ?? bucketOf(this.#limits.uidLiftPerSecond, nowMs);
-    this.#ofUid.delete(key);
-    this.#ofUid.set(key, bucket);
-    const [first] = this.#ofUid.size > UIDS_MAX ? this.#ofUid.keys() : [];
-    if (first !== undefined) this.#ofUid.delete(first);
+    const bucket = this.#uidBuckets.get(key) ?? bucketOf(this.#limits.uidLiftPerSecond, nowMs);
+    this.#uidBuckets.delete(key);
+    this.#uidBuckets.set(key, bucket);
+    const [first] = this.#uidBuckets.size > UIDS_MAX ? this.#uidBuckets.keys() : [];
+    if (first !== undefined) this.#uidBuckets.delete(first);
     return bucket;
   }
 }

@@ -1,222 +1,227 @@
 import { assert } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
+import type { Clock, Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { SectionId } from '../../model/ids.js';
-import type { AllocNode } from '../node.js';
-import type { Ask, Confirmed, Current, Patience, Taken } from '../types.js';
-import { type ReplyDraft, SLOW_OPS_PER_TURN, type WaitingOp } from './frame.js';
+import { type AllocNode, cancelled, refusalOf } from '../node.js';
+import type { AllocationRequest, Confirmed, Current, WaitContext, Allocation } from '../types.js';
 
-type Outcome = Taken | Current | SeqError;
+/** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
+export const PENDING_OPS_MAX = 100_000;
+/** Slow-path operations of one frame per turn, about a millisecond of work. Other callers are served in between. */
+export const SLOW_OPS_PER_TURN = 64;
+/** Uids of one NextMany call per turn, at most a millisecond of work. */
+export const BATCH_UIDS_PER_TURN = 500;
+/** Retry hint when too many operations are waiting: a few commits. */
+const FULL_RETRY_AFTER_MS = 50;
 
-interface Settled {
-  readonly op: WaitingOp;
+export type Outcome = Allocation | Current | SeqError;
+
+/** An operation that must wait for a raise or for a moving section. */
+export interface WaitingOp {
+  /** The position in its frame or NextMany call. */
+  readonly index: number;
+  readonly request: AllocationRequest;
+}
+
+interface SettledOp {
+  readonly index: number;
   readonly outcome: Outcome;
 }
 
-export interface LateAnswersOptions {
-  readonly node: Pick<AllocNode, 'next' | 'current' | 'table'>;
-  readonly turns: FairQueue;
-  readonly waiting: readonly WaitingOp[];
-  readonly patience: Patience;
-  /** For a STRICT frame. */
+interface SlowPathOptions {
+  readonly node: AllocNode;
+  /** One clock reading, taken after the request arrived, serves all operations. */
+  readonly now: Instant;
+  /** Set only for a STRICT request. */
   readonly confirmed: Confirmed | undefined;
-  /** Sends a reply with what `write` puts into the draft, in this very turn. */
-  readonly flush: (write: (draft: ReplyDraft) => void) => void;
+  /** How many operations may wait. */
+  readonly waitingMax: number;
 }
 
 /**
- * The operations of a frame that must wait. Those of one section wait one after another, so that a large frame never takes more than one
- * place a section in the queue, and repeated uids keep their order. What settles in one turn travels in one reply. What is waited for ends the wait of many
- * frames at once, so that they go on one by one, each in a turn of its own.
+ * The first pass over the operations of a frame or a NextMany call. Each operation is answered, rejected, or added to
+ * `waiting`, which the caller then passes to PendingOperations.
  */
-export class LateAnswers {
-  readonly #options: LateAnswersOptions;
-  #settled: Settled[] = [];
-  /** Since its last turn. */
-  #askedCount = 0;
+export class SlowPath {
+  readonly waiting: WaitingOp[] = [];
+  readonly #options: SlowPathOptions;
+  /** Errors are expensive, so the operations of a section that is not served share one. */
+  #refusals: Map<SectionId, SeqError> | undefined;
+  #tooMany: SeqError | undefined;
 
-  constructor(options: LateAnswersOptions) {
+  constructor(options: SlowPathOptions) {
     this.#options = options;
   }
 
-  /** Resolves once each of them was answered, or the caller went away. Rejects with a bug only. */
+  /** Returns `undefined` if the operation must wait. An operation that failed to parse yields its error. */
+  serve(index: number, request: AllocationRequest | SeqError): Outcome | undefined {
+    if (request instanceof SeqError) return request;
+    const outcome = this.#refusals?.get(request.section) ?? this.#attempt(request);
+    if (outcome !== undefined) return outcome;
+    if (this.waiting.length >= this.#options.waitingMax) return (this.#tooMany ??= tooManyPending());
+    this.waiting.push({ index, request });
+    return undefined;
+  }
+
+  #attempt(request: AllocationRequest): Outcome | undefined {
+    const { node, now, confirmed } = this.#options;
+    try {
+      return request.count === 0 ? node.tryCurrent(request, now, confirmed) : node.tryNext(request, now, confirmed);
+    } catch (error) {
+      const refusal = refusalOf(error);
+      // An open section may reject one uid and serve the next, so its errors are not shared.
+      if (node.sections.at(request.section)?.isOpen !== true) (this.#refusals ??= new Map()).set(request.section, refusal);
+      return refusal;
+    }
+  }
+}
+
+interface PendingOperationsOptions {
+  readonly node: Pick<AllocNode, 'next' | 'current'>;
+  readonly waiting: readonly WaitingOp[];
+  readonly context: WaitContext;
+  /** Set only for a STRICT request. */
+  readonly confirmed: Confirmed | undefined;
+  /** Spreads the work over turns, because one raise wakes many frames. Without it, work continues immediately. */
+  readonly workQueue?: FairQueue;
+  /** Receives the operations that settled together, in index order. */
+  readonly flush: (settled: readonly SettledOp[]) => void;
+}
+
+/**
+ * Serves the operations that must wait. The operations of one section wait one after another, so a large request
+ * occupies only one entry in each section's queue and repeated uids keep their order.
+ */
+export class PendingOperations {
+  readonly #options: PendingOperationsOptions;
+  #settled: SettledOp[] = [];
+  /** Operations served since the last yield. */
+  #servedCount = 0;
+
+  constructor(options: PendingOperationsOptions) {
+    this.#options = options;
+  }
+
+  /** Resolves when all operations are flushed or the caller has cancelled. Rejects only on a bug. */
   async run(): Promise<void> {
     const bySection = new Map<SectionId, WaitingOp[]>();
     for (const op of this.#options.waiting) {
-      const others = bySection.get(op.ask.section);
-      if (others === undefined) bySection.set(op.ask.section, [op]);
+      const others = bySection.get(op.request.section);
+      if (others === undefined) bySection.set(op.request.section, [op]);
       else others.push(op);
     }
-    await Promise.all([...bySection.values()].map((ops) => this.#each(ops)));
-    // What settled last has its turn before this one.
-    if (this.#settled.length > 0) await this.#options.turns.yield();
+    await Promise.all([...bySection.values()].map((ops) => this.#serveInOrder(ops)));
+    // The last flush is already queued and runs first.
+    if (this.#settled.length > 0) await this.#options.workQueue?.yield();
   }
 
-  async #each(ops: readonly WaitingOp[]): Promise<void> {
+  async #serveInOrder(ops: readonly WaitingOp[]): Promise<void> {
     let timeout: SeqError | undefined;
-    for (const op of ops) {
-      // Nothing more is taken for who went away.
-      if (this.#options.patience.isCancelled()) return;
-      if (this.#askedCount >= SLOW_OPS_PER_TURN) await this.#turn();
-      const asked = timeout ?? this.#ask(op);
-      let outcome: Outcome;
-      if (asked instanceof Promise) {
-        outcome = await asked;
-        await this.#turn();
-      } else outcome = asked;
-      // All have the same deadline.
+    for (const { index, request } of ops) {
+      if (this.#options.context.isCancelled()) return;
+      if (this.#servedCount >= SLOW_OPS_PER_TURN) await this.#yield();
+      let outcome: Outcome | Promise<Outcome> = timeout ?? this.#serve(request);
+      if (outcome instanceof Promise) {
+        outcome = await outcome;
+        await this.#yield();
+      }
+      // All operations share one deadline, so one timeout fails the rest.
       if (SeqError.is(outcome, 'TIMEOUT')) timeout = outcome;
-      else this.#askedCount += 1;
-      this.#settle({ op, outcome });
+      else this.#servedCount += 1;
+      this.#settle({ index, outcome });
     }
   }
 
-  async #turn(): Promise<void> {
-    await this.#options.turns.yield();
-    this.#askedCount = 0;
+  async #yield(): Promise<void> {
+    await this.#options.workQueue?.yield();
+    this.#servedCount = 0;
   }
 
-  #ask({ ask }: WaitingOp): Outcome | Promise<Outcome> {
-    const { node, patience, confirmed } = this.#options;
+  #serve(request: AllocationRequest): Outcome | Promise<Outcome> {
+    const { node, context, confirmed } = this.#options;
     try {
-      const answer = ask.count === 0 ? node.current(ask, patience, confirmed) : node.next(ask, patience, confirmed);
+      const answer = request.count === 0 ? node.current(request, context, confirmed) : node.next(request, context, confirmed);
       return answer instanceof Promise ? answer.catch(refusalOf) : answer;
     } catch (error) {
       return refusalOf(error);
     }
   }
 
-  /** What settles while one reply of the store is taken in travels together. */
-  #settle(settled: Settled): void {
-    if (this.#settled.push(settled) === 1) this.#options.turns.enqueue(() => this.#flush());
+  /** Queues the flush, so that all operations settled by one reply of the store go into one reply frame. */
+  #settle(op: SettledOp): void {
+    const { workQueue } = this.#options;
+    this.#settled.push(op);
+    if (workQueue === undefined) this.#flush();
+    else if (this.#settled.length === 1) workQueue.enqueue(() => this.#flush());
   }
 
   #flush(): void {
-    if (this.#settled.length === 0) return;
-    const settled = this.#settled.sort((one, other) => one.op.place - other.op.place);
+    const settled = this.#settled.sort((one, other) => one.index - other.index);
     this.#settled = [];
-    this.#options.flush((draft) => {
-      for (const { op, outcome } of settled) write(draft, op.place, outcome, this.#options.node.table?.version);
-    });
+    this.#options.flush(settled);
   }
 }
 
-function refusalOf(error: unknown): SeqError {
-  if (SeqError.is(error)) return error;
-  throw error;
-}
+export type BatchItem = Allocation | SeqError;
 
-function write(draft: ReplyDraft, place: number, outcome: Outcome, version: Parameters<ReplyDraft['failed']>[2]): void {
-  if (outcome instanceof SeqError) draft.failed(place, outcome, version);
-  else if ('first' in outcome) draft.seq(place, outcome.first, outcome.epoch);
-  else if (outcome.exact) draft.seq(place, outcome.seq, outcome.epoch);
-  else draft.bound(place, outcome.seq, outcome.epoch);
-}
-
-export type Item = Taken | SeqError;
-
-/** Uids of one batch that are served in one turn, a ms at most; the rest in the next ones, so that others get their turn between them. */
-export const BATCH_UIDS_PER_TURN = 500;
-
-/**
- * One number for each ask, in the order asked; a refused one is its error. One reading of the clock serves all that are
- * answered at once. Where a window is empty the asks of one section wait one after another, so that a large batch never
- * takes more than one place a section in the queue, and repeated uids keep their order.
- */
-export function nextMany(options: {
+interface NextManyOptions {
   readonly node: AllocNode;
   readonly clock: Clock;
-  readonly asks: readonly (Ask | SeqError)[];
-  readonly patience: Patience;
-  /** For a STRICT call. */
+  readonly requests: readonly (AllocationRequest | SeqError)[];
+  readonly context: WaitContext;
+  /** Set only for a STRICT call. */
   readonly confirmed?: Confirmed | undefined;
-}): Item[] | Promise<Item[]> {
-  const { node, clock, asks, patience, confirmed } = options;
+}
+
+/** Returns an allocation or an error for each request, in order. Returns a promise only if some must wait. */
+export function nextMany({ node, clock, requests, context, confirmed }: NextManyOptions): BatchItem[] | Promise<BatchItem[]> {
   const now = clock.now();
-  const refusal = node.refusalAt(now);
-  const items: (Item | undefined)[] = [];
-  const waiting = new Map<SectionId, number[]>();
-  // A section that is not ours refuses all its uids for one reason: one error is enough, and errors cost much.
-  const refusals = new Map<SectionId, SeqError>();
-  for (const [index, ask] of asks.entries()) {
-    const item = ask instanceof SeqError ? ask : (refusal ?? refusals.get(ask.section) ?? outcomeOf(() => node.tryNext(ask, now, confirmed)));
-    items.push(item);
-    if (ask instanceof SeqError) continue;
-    if (item === undefined) pushTo(waiting, ask.section, index);
-    // Only an open section looks at a counter, and may refuse one uid and serve the next.
-    else if (item instanceof SeqError && node.at(ask.section)?.isOpen !== true) refusals.set(ask.section, item);
-  }
-  if (waiting.size === 0) return items.map(settled);
-  return Promise.all([...waiting.values()].map((indexes) => waitForEach({ node, asks, patience, confirmed, indexes, items }))).then(() =>
-    items.map(settled),
-  );
+  const refusal = node.guard.refusalAt(now);
+  if (refusal !== undefined) return requests.map((request) => (request instanceof SeqError ? request : refusal));
+  const slowPath = new SlowPath({ node, now, confirmed, waitingMax: requests.length });
+  const outcomes = requests.map((request, index) => slowPath.serve(index, request));
+  const { waiting } = slowPath;
+  if (waiting.length === 0) return toItems(outcomes);
+  const flush = (settled: readonly SettledOp[]): void => {
+    for (const { index, outcome } of settled) outcomes[index] = outcome;
+  };
+  return new PendingOperations({ node, waiting, context, confirmed, flush }).run().then(() => toItems(outcomes));
+}
+
+/** An outcome is missing only if the caller cancelled before that operation was served. */
+function toItems(outcomes: readonly (Outcome | undefined)[]): BatchItem[] {
+  let aborted: SeqError | undefined;
+  return outcomes.map((outcome) => {
+    if (outcome === undefined) return (aborted ??= cancelled());
+    assert(outcome instanceof SeqError || 'first' in outcome, 'every operation of NextMany takes a number');
+    return outcome;
+  });
+}
+
+interface LargeBatchOptions<Part> extends Omit<NextManyOptions, 'requests'> {
+  readonly workQueue: FairQueue;
+  readonly uidCount: number;
+  /** Parses the requests with an index in [from, to). */
+  readonly requestsOf: (from: number, to: number) => readonly (AllocationRequest | SeqError)[];
+  readonly partOf: (items: readonly BatchItem[]) => Part;
 }
 
 /**
- * The same for a batch of any size, a piece of it in a turn: each by its own reading of the clock, one after the other. Nothing is made of a piece before
- * its turn, and only its `partOf` is kept, so that a batch leaves little behind in memory. Throws ABORTED when its caller is gone.
+ * Serves a large NextMany call in slices, each with its own turn and clock reading. To save memory, a slice is parsed
+ * only in its turn and only the result of `partOf` is kept. Throws ABORTED if the caller cancels.
  */
-export async function nextManyInTurns<Part>({
-  turns,
-  uidCount,
-  asksOf,
-  partOf,
-  ...options
-}: Omit<Parameters<typeof nextMany>[0], 'asks'> & {
-  readonly turns: FairQueue;
-  readonly uidCount: number;
-  /** From one place in the batch up to another. */
-  readonly asksOf: (from: number, to: number) => readonly (Ask | SeqError)[];
-  readonly partOf: (items: readonly Item[]) => Part;
-}): Promise<Part[]> {
+export async function nextManyInTurns<Part>({ workQueue, uidCount, requestsOf, partOf, ...options }: LargeBatchOptions<Part>): Promise<Part[]> {
   const parts: Part[] = [];
   for (let from = 0; from < uidCount; from += BATCH_UIDS_PER_TURN) {
-    if (from > 0) await turns.yield();
-    if (options.patience.isCancelled()) throw new SeqError('ABORTED', `the caller went away after ${from} of ${uidCount} uids`, { definite: false });
-    const asks = asksOf(from, Math.min(uidCount, from + BATCH_UIDS_PER_TURN));
-    parts.push(partOf(await nextMany({ ...options, asks })));
+    if (from > 0) await workQueue.yield();
+    if (options.context.isCancelled()) throw new SeqError('ABORTED', `the caller cancelled after ${from} of ${uidCount} uids`, { definite: false });
+    const requests = requestsOf(from, Math.min(uidCount, from + BATCH_UIDS_PER_TURN));
+    parts.push(partOf(await nextMany({ ...options, requests })));
   }
   return parts;
 }
 
-async function waitForEach(options: {
-  readonly node: AllocNode;
-  readonly asks: readonly (Ask | SeqError)[];
-  readonly patience: Patience;
-  readonly confirmed: Confirmed | undefined;
-  readonly indexes: readonly number[];
-  readonly items: (Item | undefined)[];
-}): Promise<void> {
-  const { node, asks, patience, confirmed, indexes, items } = options;
-  for (const index of indexes) {
-    const ask = asks[index];
-    if (ask === undefined || ask instanceof SeqError) continue;
-    try {
-      items[index] = await node.next(ask, patience, confirmed);
-    } catch (error) {
-      if (!SeqError.is(error)) throw error;
-      items[index] = error;
-    }
-  }
-}
-
-function outcomeOf(take: () => Taken | undefined): Item | undefined {
-  try {
-    return take();
-  } catch (error) {
-    if (SeqError.is(error)) return error;
-    throw error;
-  }
-}
-
-function pushTo(lists: Map<SectionId, number[]>, section: SectionId, index: number): void {
-  const list = lists.get(section);
-  if (list === undefined) lists.set(section, [index]);
-  else list.push(index);
-}
-
-function settled(item: Item | undefined): Item {
-  assert(item !== undefined, 'every ask of a batch has an outcome');
-  return item;
+export function tooManyPending(): SeqError {
+  return new SeqError('RESOURCE_EXHAUSTED', `${PENDING_OPS_MAX} stream operations are already waiting`, { retryAfterMs: FULL_RETRY_AFTER_MS });
 }

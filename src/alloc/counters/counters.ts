@@ -3,55 +3,84 @@ import { SeqError } from '../../base/errors.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
 import { type CounterPage, decodePage, digestOf, encodePage, hashPage, NARROW_MAX, slotCountOf, SLOTS_PER_PAGE, widened } from './page.js';
 
-export { SLOTS_PER_PAGE } from './page.js';
-/** Memory for pages doubles until it holds one in so many; then there is room for all: what was too small leaves holes that nobody may fit into. */
-const WHOLE_FROM = 8;
-/** How far one advance lifts a counter at most: as far as one raise can. */
+/**
+ * Page memory doubles until it holds 1/8 of the section's pages and then grows to full size, because outgrown buffers
+ * fragment the heap.
+ */
+const FULL_SIZE_DIVISOR = 8;
+/** The largest step of one advance. It equals the largest step of one raise. */
 export const ADVANCE_MAX = 2n ** 40n;
+
+const PAGE_BITS = Math.log2(SLOTS_PER_PAGE);
+/** Page kinds. NARROW and HASHED pages have 4-byte counters, HASHED with a valid cached hash. See also OtherPage. */
+const UNTOUCHED = 0;
+const NARROW = 1;
+const HASHED = 2;
+const OTHER = 3;
+/** Masks the kind in a page table entry. */
+const KIND = 3;
+
+/** How far a counter is above the section's default. A negative distance means "none". */
+type Distance = number;
 
 /** The last number handed out for one uid. */
 export interface CurrentSeq {
-  /** 0: none was ever handed out. */
+  /** 0 if no number was ever handed out. */
   readonly seq: Seq;
-  /** False: nothing was handed out since the last takeover; `seq` is an upper bound of what was before it. */
+  /** False if no number was handed out since the last takeover. `seq` is then only an upper bound. */
   readonly exact: boolean;
 }
 
-/** The counters of one section, whole and checked against their digest, as they go from one owner to the next. */
+/** The complete counters of one section, verified against their digest, as they pass from owner to successor. */
 export interface CounterPages {
-  /** curSeq of every uid that no page says otherwise. */
+  /** The curSeq of every untouched uid. */
   readonly defaultSeq: Seq;
   /** The touched pages, in order. */
   touchedPages(): Iterable<number>;
   copyPage(page: number): CounterPage;
 }
 
-/** It was installed and nobody asked for it yet, or a counter has outgrown 4 bytes. */
+/** A view of live counters for copying them to a successor. */
+export type CountersView = Pick<SectionCounters, 'defaultSeq' | 'uidCount' | 'trueMax' | 'touchedPages' | 'copyPage' | 'hashOf'>;
+
+/** The final, immutable counters of an epoch. */
+export interface SealedCounters extends CounterPages {
+  readonly section: SectionId;
+  readonly epoch: Epoch;
+  readonly uidCount: number;
+  readonly trueMax: Seq;
+  /** `undefined` if no page was touched, in which case every uid is at trueMax. */
+  readonly digest: string | undefined;
+  /** SHA-256 of a touched page. */
+  hashOf(page: number): Uint8Array;
+}
+
+/** A page outside HotCounters.words. It is either installed but not decoded yet, or has a counter beyond 4 bytes. */
 type OtherPage = { readonly type: 'installed'; readonly bytes: Uint8Array } | { readonly type: 'wide'; readonly distances: BigUint64Array };
 
 /**
- * curSeq of each uid of one section within one epoch, and the maxSeq they share. Memory only, and pure.
+ * The curSeq of each uid of one section in one epoch, and their shared maxSeq. Pure and in memory only.
  *
- * An untouched uid costs nothing: its curSeq is the default. That is `base`, for whatever former epochs handed out lies
- * at or below it; after a hand-off it is the default of the epoch that the counters come from.
- * Invariant: default <= curSeq of every uid <= trueMax <= maxSeq, and maxSeq was committed.
+ * An untouched uid uses no memory, because its curSeq is the default. The default is `base`, which is at or above every
+ * number of earlier epochs. After a handoff it is the default of the previous owner's counters.
+ * Invariant: default <= curSeq of every uid <= trueMax <= maxSeq, and maxSeq is committed.
  */
 export class SectionCounters {
-  /** Where all pages with 4-byte counters are, and where every page is. It grows: a section of which few uids are used takes little, and opens at once. */
-  readonly near: NearCounters;
+  /** Holds the page table and the 4-byte pages. It grows on demand, so a sparse section is small and opens quickly. */
+  readonly hot: HotCounters;
   readonly #defaultSeq: Seq;
-  /** How much of near.words has a place or a page. */
+  /** The length of hot.words that the page table and the pages occupy. */
   #usedLength = 0;
   readonly #others = new Map<number, OtherPage>();
-  /** Of pages that were not written to since; true of a page with 4-byte counters only where that is HASHED. */
+  /** Cached page hashes. The hash of a 4-byte page is valid only while the page's kind is HASHED. */
   readonly #hashes = new Map<number, Uint8Array>();
   #pageCount = 0;
   #maxSeq: Seq;
   #trueMax: Seq;
 
   /**
-   * `maxSeq` is committed; `uidCount` is how many slots there are, from 0. `installed`: what the former owner
-   * handed over; each counter lies at or below `base`. Without it all begin at `base`. `epoch`: for whoever reads it from `near`.
+   * `maxSeq` must be committed. The slots are [0, uidCount). `installed` holds the previous owner's counters, all at or
+   * below `base`; without it every counter starts at `base`. `epoch` is only passed on to `hot`.
    */
   constructor(options: {
     readonly uidCount: number;
@@ -65,43 +94,43 @@ export class SectionCounters {
     this.#maxSeq = options.maxSeq;
     this.#trueMax = options.base;
     this.#defaultSeq = installed?.defaultSeq ?? options.base;
-    assert(this.#defaultSeq <= options.base, 'what former epochs handed out lies at or below base');
-    this.near = new NearCounters({ uidCount, epoch, defaultSeq: this.#defaultSeq, top: this.#distanceOf(options.base) });
+    assert(this.#defaultSeq <= options.base, 'the numbers of earlier epochs are at or below base');
+    this.hot = new HotCounters({ uidCount, epoch, defaultSeq: this.#defaultSeq, top: this.#distanceOf(options.base) });
     if (installed !== undefined) for (const page of installed.touchedPages()) this.#install(page, installed.copyPage(page));
   }
 
-  /** Numbers up to it, inclusive, may be handed out. */
+  /** The highest number that may be handed out. */
   get maxSeq(): Seq {
     return this.#maxSeq;
   }
 
-  /** The highest number handed out for any uid up to now, by former epochs too; at least base. */
+  /** The highest number handed out for any uid in this or an earlier epoch. At least `base`. */
   get trueMax(): Seq {
-    const { near } = this;
-    if (near.isTopAhead) {
-      this.#trueMax = (this.#defaultSeq + BigInt(near.top)) as Seq;
-      near.isTopAhead = false;
+    const hot = this.hot;
+    if (hot.isTopAhead) {
+      this.#trueMax = (this.#defaultSeq + BigInt(hot.top)) as Seq;
+      hot.isTopAhead = false;
     }
     return this.#trueMax;
   }
 
-  /** curSeq of every uid that was not touched. */
+  /** The curSeq of every untouched uid. */
   get defaultSeq(): Seq {
     return this.#defaultSeq;
   }
 
   get uidCount(): number {
-    return this.near.uidCount;
+    return this.hot.uidCount;
   }
 
-  /** Uids that have memory, counted by page. */
+  /** Number of uids held in memory, counted in whole pages. */
   get residentUidCount(): number {
     return this.#pageCount * SLOTS_PER_PAGE;
   }
 
   /**
-   * Takes `count` neighbouring numbers and returns the first. Undefined: nothing was taken, maxSeq must be raised to
-   * `neededFor(slot, count)` first. Throws OUT_OF_RANGE when the counter would pass its end: it never wraps.
+   * Takes `count` consecutive numbers and returns the first. Returns `undefined` and takes nothing if maxSeq must first
+   * be raised to `neededFor(slot, count)`. Throws OUT_OF_RANGE instead of wrapping around.
    */
   next(slot: Slot, count: number): Seq | undefined {
     const needed = this.neededFor(slot, count);
@@ -112,7 +141,7 @@ export class SectionCounters {
     return toSeq(cur + 1n);
   }
 
-  /** The largest limit for near.take() that numbers up to `seq` may have; negative: none. */
+  /** Returns the largest `hot.limit` that allows no number above `seq`. A negative limit allows none. */
   limitUpTo(seq: bigint): Distance {
     const distance = seq - this.#defaultSeq;
     return distance > NARROW_MAX ? NARROW_MAX : Number(distance);
@@ -130,13 +159,13 @@ export class SectionCounters {
 
   current(slot: Slot): CurrentSeq {
     const seq = this.#curSeqAt(slot);
-    // A number that was handed out lies above the default, so the default itself says "untouched".
+    // Every number handed out is above the default, so a counter at the default is untouched.
     return { seq, exact: seq > this.#defaultSeq || this.#defaultSeq === 0n };
   }
 
   /**
-   * Lifts a counter to `to`, forward only, and returns where it stands. Undefined: nothing changed, maxSeq must be raised to `to` first.
-   * Throws OUT_OF_RANGE past the end of all counters, INVALID_ARGUMENT when `to` is more than ADVANCE_MAX above where it stands.
+   * Advances a counter to `to`, never backwards, and returns its value. Returns `undefined` and changes nothing if
+   * maxSeq must be raised first. Throws OUT_OF_RANGE above SEQ_MAX, and INVALID_ARGUMENT for a step above ADVANCE_MAX.
    */
   advance(slot: Slot, to: bigint): Seq | undefined {
     const target = this.neededForAdvance(slot, to);
@@ -146,16 +175,16 @@ export class SectionCounters {
     return target;
   }
 
-  /** Where advance(slot, to) leaves the counter. Throws as it does. */
+  /** Returns the counter's value after advance(slot, to), and throws the same errors. */
   neededForAdvance(slot: Slot, to: bigint): Seq {
     const cur = this.#curSeqAt(slot);
     if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `a counter ends at ${SEQ_MAX} (2^63-1), got ${to}`);
     if (to - cur > ADVANCE_MAX)
-      throw new SeqError('INVALID_ARGUMENT', `a counter is lifted by at most ${ADVANCE_MAX} at a time: it stands at ${cur}, got ${to}`);
+      throw new SeqError('INVALID_ARGUMENT', `a counter advances by at most ${ADVANCE_MAX} at a time: it stands at ${cur}, got ${to}`);
     return (to > cur ? to : cur) as Seq;
   }
 
-  /** Call only with a maxSeq that was committed for this epoch. Replies may cross: the highest is kept. */
+  /** `maxSeq` must be committed for this epoch. Replies may arrive out of order, so the highest value wins. */
   raiseTo(maxSeq: Seq): void {
     if (maxSeq > this.#maxSeq) this.#maxSeq = maxSeq;
   }
@@ -165,26 +194,26 @@ export class SectionCounters {
     for (let page = 0; page < this.#pagesMax; page++) if (this.#kindOf(page) !== UNTOUCHED) yield page;
   }
 
-  /** A touched page as it is now. */
+  /** Encodes the current state of a touched page. */
   copyPage(page: number): CounterPage {
     const bytes = this.#bytesOf(page);
     // The hash is kept until the next write, so that sealing after a copy hashes only what changed meanwhile.
-    const hash = this.#keptHashOf(page) ?? hashPage(bytes);
+    const hash = this.#cachedHashOf(page) ?? hashPage(bytes);
     this.#hashes.set(page, hash);
-    if (this.#kindOf(page) === NARROW) this.#become(page, HASHED);
+    if (this.#kindOf(page) === NARROW) this.#setKind(page, HASHED);
     return { bytes, hash };
   }
 
-  /** The hash of a touched page: the very same object until the page is written to. */
+  /** Returns the hash of a touched page. It is the same object until the page is written. */
   hashOf(page: number): Uint8Array {
-    return this.#keptHashOf(page) ?? this.copyPage(page).hash;
+    return this.#cachedHashOf(page) ?? this.copyPage(page).hash;
   }
 
-  #keptHashOf(page: number): Uint8Array | undefined {
+  #cachedHashOf(page: number): Uint8Array | undefined {
     return this.#kindOf(page) === NARROW ? undefined : this.#hashes.get(page);
   }
 
-  /** SHA-256 of everything that a successor needs, 64 hex digits; undefined when no page was touched: trueMax says it all then. */
+  /** SHA-256 of the counters as 64 hex digits, or `undefined` if no page was touched and trueMax alone suffices. */
   digest(): string | undefined {
     if (this.#pageCount === 0) return undefined;
     const { defaultSeq, uidCount } = this;
@@ -215,59 +244,61 @@ export class SectionCounters {
     const distance = seq - this.#defaultSeq;
     if (this.#kindOf(page) === UNTOUCHED) {
       this.#touch(1);
-      this.#makeRoom(page, NARROW);
+      this.#allocatePage(page, NARROW);
     }
     const wide = this.#wideAt(page) ?? (distance > NARROW_MAX ? this.#widen(page) : undefined);
     if (wide === undefined) this.#narrow(page)[at] = Number(distance);
     else wide[at] = distance;
-    this.#changed(page);
+    this.#invalidateHash(page);
     if (seq > this.trueMax) {
       this.#trueMax = seq;
-      this.near.top = this.#distanceOf(seq);
+      this.hot.top = this.#distanceOf(seq);
     }
     assert(this.#trueMax <= this.#maxSeq, 'curSeq <= maxSeq in memory <= maxSeq committed by Raft');
   }
 
-  /** Its hash is not true any more. */
-  #changed(page: number): void {
+  #invalidateHash(page: number): void {
     this.#hashes.delete(page);
-    if (this.#kindOf(page) === HASHED) this.#become(page, NARROW);
+    if (this.#kindOf(page) === HASHED) this.#setKind(page, NARROW);
   }
 
   #kindOf(page: number): number {
-    return (this.near.words[page] ?? UNTOUCHED) & KIND;
+    return (this.hot.words[page] ?? UNTOUCHED) & KIND;
   }
 
-  #become(page: number, kind: number): void {
-    this.near.words[page] = ((this.near.words[page] ?? 0) & ~KIND) + kind;
+  #setKind(page: number, kind: number): void {
+    this.hot.words[page] = ((this.hot.words[page] ?? 0) & ~KIND) + kind;
   }
 
-  /** Undefined: near.words has the page. An installed one is decoded by whoever asks first, so that installing takes no time for what nobody asks for. */
+  /**
+   * Returns a page's 8-byte counters, or `undefined` if the page is in hot.words. An installed page is decoded here, on
+   * first use, so that unused pages add no time to a handoff.
+   */
   #wideAt(page: number): BigUint64Array | undefined {
     if (this.#kindOf(page) !== OTHER) return undefined;
     const other = this.#others.get(page);
     if (other?.type !== 'installed') return other?.distances;
-    this.#makeRoom(page, OTHER);
+    this.#allocatePage(page, OTHER);
     const distances = decodePage(other.bytes, this.#narrow(page));
     if (distances instanceof BigUint64Array) {
       this.#others.set(page, { type: 'wide', distances });
       return distances;
     }
     this.#others.delete(page);
-    this.#become(page, this.#hashes.has(page) ? HASHED : NARROW);
+    this.#setKind(page, this.#hashes.has(page) ? HASHED : NARROW);
     return undefined;
   }
 
   #widen(page: number): BigUint64Array {
     const distances = widened(this.#narrow(page));
     this.#others.set(page, { type: 'wide', distances });
-    this.#become(page, OTHER);
+    this.#setKind(page, OTHER);
     return distances;
   }
 
   #install(page: number, { bytes, hash }: CounterPage): void {
     this.#touch(0);
-    this.#become(page, OTHER);
+    this.#setKind(page, OTHER);
     this.#others.set(page, { type: 'installed', bytes });
     this.#hashes.set(page, hash);
   }
@@ -277,82 +308,70 @@ export class SectionCounters {
     return Math.ceil(this.uidCount / SLOTS_PER_PAGE);
   }
 
-  /** How many of near.words the places take: a multiple of 4, so that what comes after them begins at one. */
-  get #placesLength(): number {
+  /** The length of the page table in hot.words, rounded up so that each page starts at a multiple of 4. */
+  get #pageTableLength(): number {
     return Math.ceil(this.#pagesMax / 4) * 4;
   }
 
-  /** One more page. The places come with the first of them, so that opening a section takes no time, and `roomCount` pages of room. */
-  #touch(roomCount: 0 | 1): void {
+  /** Counts a new page. The first page allocates the page table and room for `capacity` pages, so opening is cheap. */
+  #touch(capacity: 0 | 1): void {
     if (this.#pageCount === 0) {
-      this.#usedLength = this.#placesLength;
-      this.near.words = new Uint32Array(this.#usedLength + roomCount * SLOTS_PER_PAGE);
+      this.#usedLength = this.#pageTableLength;
+      this.hot.words = new Uint32Array(this.#usedLength + capacity * SLOTS_PER_PAGE);
     }
     this.#pageCount += 1;
   }
 
-  /** Gives the page its part of near.words, all zero: once, for none is given back. */
-  #makeRoom(page: number, kind: typeof NARROW | typeof OTHER): void {
-    if (this.#usedLength === this.near.words.length) {
-      const former = this.near.words;
-      const pageCount = (former.length - this.#placesLength) / SLOTS_PER_PAGE;
-      const isWhole = pageCount * WHOLE_FROM >= this.#pagesMax;
-      const roomCount = isWhole ? this.#pagesMax : Math.max(1, pageCount * 2);
-      this.near.words = new Uint32Array(this.#placesLength + roomCount * SLOTS_PER_PAGE);
-      this.near.words.set(former);
+  /** Allocates a zeroed part of hot.words for the page. Call once per page, because the space is never freed. */
+  #allocatePage(page: number, kind: typeof NARROW | typeof OTHER): void {
+    if (this.#usedLength === this.hot.words.length) {
+      const former = this.hot.words;
+      const pageCount = (former.length - this.#pageTableLength) / SLOTS_PER_PAGE;
+      const isWhole = pageCount * FULL_SIZE_DIVISOR >= this.#pagesMax;
+      const capacity = isWhole ? this.#pagesMax : Math.max(1, pageCount * 2);
+      this.hot.words = new Uint32Array(this.#pageTableLength + capacity * SLOTS_PER_PAGE);
+      this.hot.words.set(former);
     }
-    this.near.words[page] = this.#usedLength + kind;
+    this.hot.words[page] = this.#usedLength + kind;
     this.#usedLength += SLOTS_PER_PAGE;
   }
 
-  /** The page's part of near.words, no longer than the slots that the section has there. */
+  /** Returns the page's part of hot.words, trimmed to the section's last slot. */
   #narrow(page: number): Uint32Array {
-    const from = (this.near.words[page] ?? 0) & ~KIND;
-    return this.near.words.subarray(from, from + slotCountOf({ uidCount: this.uidCount, page }));
+    const from = (this.hot.words[page] ?? 0) & ~KIND;
+    return this.hot.words.subarray(from, from + slotCountOf({ uidCount: this.uidCount, page }));
   }
 
-  /** As a number; Infinity where that would not be exact. */
+  /** Returns Infinity if the distance is not a safe integer. */
   #distanceOf(seq: Seq): Distance {
     const distance = seq - this.#defaultSeq;
     return distance <= Number.MAX_SAFE_INTEGER ? Number(distance) : Number.POSITIVE_INFINITY;
   }
 }
 
-/** SLOTS_PER_PAGE is 2 to the power of it. */
-export const PAGE_BITS = Math.log2(SLOTS_PER_PAGE);
-/** How a page is kept: as distances of 4 bytes, with or without a hash that is true of them, or otherwise, outside of `words`. */
-export const UNTOUCHED = 0;
-export const NARROW = 1;
-export const HASHED = 2;
-export const OTHER = 3;
-/** The bits of a place that say so. */
-export const KIND = 3;
-
-/** How far above the default a counter stands: what all here is told in. Negative: nowhere. */
-export type Distance = number;
-
 /**
- * What a frame needs of one section, in one object and one memory: with thousands of sections nothing of one is near the processor when it
- * is asked for, and each further look costs more than all the arithmetic. SectionCounters keeps the counters in here, and SectionAllocator the limit.
+ * Everything that the fast path needs from one section, in one object and one buffer. With thousands of sections, each
+ * further pointer is a cache miss that costs more than all the arithmetic. SectionCounters maintains the counters, and
+ * SectionAllocator maintains the limit.
  */
-export class NearCounters {
+export class HotCounters {
   /**
-   * First a place for each page: where the page begins in here, a multiple of 4, and in the two lowest bits UNTOUCHED, NARROW, HASHED or OTHER.
-   * Then the pages with 4-byte counters: of each slot the distance from the default. Empty until the first touch.
+   * The page table followed by the 4-byte pages; empty until the first write. A table entry holds the page's offset (a
+   * multiple of 4) plus its kind in the two lowest bits. A page holds the Distance of each slot.
    */
   words = new Uint32Array(0);
-  /** The last number that take() may hand out; at or below maxSeq. -1 whenever anything else is to be done or said. */
+  /** The last number that take() may hand out, at most maxSeq. -1 sends every call to the slow path. */
   limit: Distance = -1;
-  /** The highest number handed out for any uid; Infinity where no number says it. */
+  /** The highest number handed out for any uid, or Infinity if that distance is not a safe integer. */
   top: Distance;
-  /** `top` was moved by take(), and nobody else knows yet. */
+  /** Set when take() has moved `top` and SectionCounters has not updated trueMax yet. */
   isTopAhead = false;
-  /** Calls of take() that were answered. */
+  /** Number of successful take() calls. */
   takenCount = 0;
   readonly uidCount: number;
-  /** Of the owner; 0: nobody asks. */
+  /** The owner's epoch, or 0 if the counters do not serve frames. */
   readonly epoch: Epoch | 0;
-  /** The default, in halves of 32 bits. */
+  /** The default as two 32-bit parts. */
   readonly defaultLow: number;
   readonly defaultHigh: number;
 
@@ -365,19 +384,18 @@ export class NearCounters {
   }
 
   /**
-   * Takes `count` numbers, at least 1, in the common case: the page was touched and has 4-byte counters, and the last number is at most `limit`.
-   * Returns how far that is from the default. Negative: nothing was taken, and the slow way says why; so it is, too, when the counter stands
-   * below `floor`.
+   * Takes `count` numbers (at least 1) and returns the distance of the last. Returns -1 and takes nothing if the slow
+   * path is needed: the page has no 4-byte counters, the counter is below `floor`, or `limit` would be exceeded.
    */
   take(slot: Slot, count: number, floor: Distance): Distance {
-    // A slot outside of the section has no counter. One below 0 is as large as can be here.
+    // The unsigned shift makes a negative slot fail this bounds check too.
     if (slot >>> 0 >= this.uidCount) return -1;
     const { words } = this;
     const page = slot >>> PAGE_BITS;
-    const place = words[page] ?? UNTOUCHED;
-    const kind = place & KIND;
+    const entry = words[page] ?? UNTOUCHED;
+    const kind = entry & KIND;
     if (kind !== NARROW && kind !== HASHED) return -1;
-    const at = place - kind + (slot & (SLOTS_PER_PAGE - 1));
+    const at = entry - kind + (slot & (SLOTS_PER_PAGE - 1));
     const current = words[at] ?? 0;
     const last = current + count;
     if (current < floor || last > this.limit) return -1;
@@ -386,46 +404,31 @@ export class NearCounters {
       this.top = last;
       this.isTopAhead = true;
     }
-    // Its hash is not true any more.
-    if (kind === HASHED) words[page] = place - HASHED + NARROW;
+    // The write invalidates the page's hash.
+    if (kind === HASHED) words[page] = entry - HASHED + NARROW;
     this.takenCount += 1;
     return last;
   }
 
-  /** Reads what take() reads, and returns something of it: for FrameServer, which wants it near the processor. Whatever `slot` is, nothing changes. */
+  /** Reads the memory that take() will read, to load it into the CPU cache. Safe for any `slot`. */
   peek(slot: Slot): number {
     const { words } = this;
-    const place = words[slot >>> PAGE_BITS] ?? UNTOUCHED;
-    return words[(place & ~KIND) + (slot & (SLOTS_PER_PAGE - 1))] ?? 0;
+    const entry = words[slot >>> PAGE_BITS] ?? UNTOUCHED;
+    return words[(entry & ~KIND) + (slot & (SLOTS_PER_PAGE - 1))] ?? 0;
   }
 
-  /** As take(), for the last number that was handed out: negative, too, when none was. */
+  /** Returns the distance of the last number handed out, or -1 if there is none or the slow path is needed. */
   current(slot: Slot, floor: Distance): Distance {
     if (this.limit < 0 || slot >>> 0 >= this.uidCount) return -1;
     const { words } = this;
-    const place = words[slot >>> PAGE_BITS] ?? UNTOUCHED;
-    const kind = place & KIND;
-    const current = kind === NARROW || kind === HASHED ? (words[place - kind + (slot & (SLOTS_PER_PAGE - 1))] ?? 0) : 0;
+    const entry = words[slot >>> PAGE_BITS] ?? UNTOUCHED;
+    const kind = entry & KIND;
+    const current = kind === NARROW || kind === HASHED ? (words[entry - kind + (slot & (SLOTS_PER_PAGE - 1))] ?? 0) : 0;
     return current === 0 || current < floor ? -1 : current;
   }
 }
 
-/** Counters as they are now, for whoever copies them. */
-export type CountersView = Pick<SectionCounters, 'defaultSeq' | 'uidCount' | 'trueMax' | 'touchedPages' | 'copyPage' | 'hashOf'>;
-
-/** What an epoch left behind: it never changes any more. */
-export interface SealedCounters extends CounterPages {
-  readonly section: SectionId;
-  readonly epoch: Epoch;
-  readonly uidCount: number;
-  readonly trueMax: Seq;
-  /** Undefined: no page was touched, every uid stands at trueMax. */
-  readonly digest: string | undefined;
-  /** SHA-256 of a touched page. */
-  hashOf(page: number): Uint8Array;
-}
-
-/** What the counters are at this moment; true for good once their allocator is sealed. */
+/** Wraps the counters without copying them, so their allocator must already be sealed. */
 export function sealedFrom(section: SectionId, epoch: Epoch, counters: SectionCounters): SealedCounters {
   const { defaultSeq, uidCount, trueMax } = counters;
   return {

@@ -4,25 +4,37 @@ import { type Seq, SEQ_MAX } from '../../model/ids.js';
 
 /** Neighbouring uids whose counters are allocated together, on the first call for any of them. */
 export const SLOTS_PER_PAGE = 1024;
-/** 2^63 in groups of seven bits. */
+/** 63 bits in groups of seven. */
 const VARINT_BYTES_MAX = 9;
-/** No page takes more on the wire. */
+/** Maximum size of an encoded page. */
 export const PAGE_BYTES_MAX = SLOTS_PER_PAGE * VARINT_BYTES_MAX;
 
 /** The largest distance that 4 bytes hold. */
 export const NARROW_MAX = 2 ** 32 - 1;
 
-/** How many slots of a section lie on a page. */
+/** Domain separator of the digest. The hashed format is part of the protocol, so a new format needs a new string. */
+const DOMAIN = 'seqsvr counters 1';
+export const HASH_BYTES = 32;
+
+/** How far each slot's counter is above the section's default. A page uses 8 bytes a slot only if 4 are too few. */
+type Distances = Uint32Array | BigUint64Array;
+
+/** An encoded page with its hash. */
+export interface CounterPage {
+  /** The output of encodePage(). */
+  readonly bytes: Uint8Array;
+  /** SHA-256 of `bytes`. */
+  readonly hash: Uint8Array;
+}
+
+/** Returns how many of a section's slots are on the given page. */
 export function slotCountOf({ uidCount, page }: { readonly uidCount: number; readonly page: number }): number {
   return Math.max(0, Math.min(SLOTS_PER_PAGE, uidCount - page * SLOTS_PER_PAGE));
 }
 
-/** For each slot how far its counter is above the section's default: in 4 bytes, or in 8 where one of them is too far for that. */
-export type Distances = Uint32Array | BigUint64Array;
-
 /**
- * The one form of a page for the wire, for files and for digests: for each slot the distance of its counter from the
- * section's default, as the shortest varint, trailing zeros left out. No counter lies below the default.
+ * Encodes a page in the canonical form used on the wire, in files and for digests. Each distance, which is never
+ * negative, becomes the shortest varint. Trailing zeros are omitted.
  */
 export function encodePage(distances: Distances): Uint8Array {
   const bytes = Buffer.allocUnsafe(distances.length * VARINT_BYTES_MAX);
@@ -36,7 +48,7 @@ export function encodePage(distances: Distances): Uint8Array {
   return Uint8Array.prototype.slice.call(bytes, 0, end);
 }
 
-/** What encodePage() made, once checkPage() took it; in `narrow`, which is all zero, if it fits. Slots that are left out stand at the default. */
+/** Decodes a page that has passed checkPage(), into the zeroed `narrow` if it fits. Omitted slots stay 0. */
 export function decodePage(bytes: Uint8Array, narrow: Uint32Array): Distances {
   const reader = new VarintReader(bytes);
   for (let slot = 0; !reader.isAtEnd; slot++) {
@@ -47,7 +59,7 @@ export function decodePage(bytes: Uint8Array, narrow: Uint32Array): Distances {
   return narrow;
 }
 
-/** The same page with room for any distance. */
+/** Copies a page into 8-byte counters. */
 export function widened(narrow: Uint32Array): BigUint64Array {
   return BigUint64Array.from(narrow, BigInt);
 }
@@ -60,28 +72,54 @@ function decodeWide(bytes: Uint8Array, slotCount: number): BigUint64Array {
 }
 
 /**
- * Checks a page that somebody else sent, and returns its largest distance. Throws PROTOCOL unless it is exactly what
- * encodePage() makes of counters: one form for one content, so that equal hashes mean equal counters.
+ * Validates an untrusted page and returns its largest distance. Throws PROTOCOL unless the page is in canonical form,
+ * so that equal counters always have equal hashes.
  */
 export function checkPage(bytes: Uint8Array, slotCount: number): bigint {
-  if (bytes.length > slotCount * VARINT_BYTES_MAX) throw protocol(`a page of ${slotCount} counters has ${bytes.length} bytes`);
-  if (bytes.length > 0 && bytes.at(-1) === 0) throw protocol('a page that ends with a counter at its default');
+  if (bytes.length > slotCount * VARINT_BYTES_MAX) throw protocolError(`a page of ${slotCount} counters has ${bytes.length} bytes`);
+  if (bytes.length > 0 && bytes.at(-1) === 0) throw protocolError('a page that ends with a counter at its default');
   const reader = new VarintReader(bytes);
   let count = 0;
-  let most = 0;
-  let mostWide = 0n;
+  let largest = 0;
+  let largestWide = 0n;
   while (!reader.isAtEnd) {
     const distance = reader.next();
     count += 1;
-    if (typeof distance === 'bigint') mostWide = distance > mostWide ? distance : mostWide;
-    else if (distance > most) most = distance;
+    if (typeof distance === 'bigint') largestWide = distance > largestWide ? distance : largestWide;
+    else if (distance > largest) largest = distance;
   }
-  if (count > slotCount) throw protocol(`a page of ${slotCount} counters has ${count}`);
-  if (mostWide > SEQ_MAX) throw protocol(`a counter ${mostWide} above its default`);
-  return mostWide > BigInt(most) ? mostWide : BigInt(most);
+  if (count > slotCount) throw protocolError(`a page of ${slotCount} counters has ${count}`);
+  if (largestWide > SEQ_MAX) throw protocolError(`a counter ${largestWide} above its default`);
+  return largestWide > BigInt(largest) ? largestWide : BigInt(largest);
 }
 
-/** Reads the shortest varints only: throws PROTOCOL at any other. A number while it is exact, a bigint above 2^53. */
+export function hashPage(bytes: Uint8Array): Uint8Array {
+  return createHash('sha256').update(bytes).digest();
+}
+
+/**
+ * Returns the SHA-256, as 64 hex digits, of a section's default, its size, and the index and hash of each touched page.
+ * That also covers exactness, because a counter above the default is exact. `hashes` must be in page order.
+ */
+export function digestOf(counters: {
+  readonly defaultSeq: Seq;
+  readonly uidCount: number;
+  readonly hashes: Iterable<readonly [page: number, hash: Uint8Array]>;
+}): string {
+  const digest = createHash('sha256').update(DOMAIN);
+  const head = Buffer.alloc(12);
+  head.writeBigUInt64BE(counters.defaultSeq, 0);
+  head.writeUInt32BE(counters.uidCount, 8);
+  digest.update(head);
+  for (const [page, hash] of counters.hashes) {
+    const index = Buffer.alloc(4);
+    index.writeUInt32BE(page, 0);
+    digest.update(index).update(hash);
+  }
+  return digest.digest('hex');
+}
+
+/** Reads varints as numbers, or as bigints above 2^53. Throws PROTOCOL for a varint that is not in shortest form. */
 class VarintReader {
   readonly #bytes: Uint8Array;
   #at = 0;
@@ -100,11 +138,11 @@ class VarintReader {
     let scale = 1;
     for (let byte = 0x80; byte >= 0x80; scale *= 128) {
       const read = this.#bytes[this.#at++];
-      if (read === undefined || this.#at - from > VARINT_BYTES_MAX) throw protocol('a page with a counter that does not end');
+      if (read === undefined || this.#at - from > VARINT_BYTES_MAX) throw protocolError('a page with a counter that does not end');
       byte = read;
       value += (byte & 0x7f) * scale;
     }
-    if (this.#at - from > 1 && this.#bytes[this.#at - 1] === 0) throw protocol('a page with a counter that is longer than it need be');
+    if (this.#at - from > 1 && this.#bytes[this.#at - 1] === 0) throw protocolError('a page with a counter that is longer than it need be');
     return Number.isSafeInteger(value) ? value : this.#wide(from);
   }
 
@@ -131,44 +169,6 @@ function writeBigint(bytes: Uint8Array, from: number, value: bigint): number {
   return at;
 }
 
-function protocol(message: string): SeqError {
+function protocolError(message: string): SeqError {
   return new SeqError('PROTOCOL', message);
-}
-
-/** Keeps these hashes apart from all others. The form of what is hashed is part of the protocol: a new form, a new name. */
-const DOMAIN = 'seqsvr counters 1';
-export const HASH_BYTES = 32;
-
-/** One touched page as it travels. */
-export interface CounterPage {
-  /** As encodePage() makes them. */
-  readonly bytes: Uint8Array;
-  /** SHA-256 of them. */
-  readonly hash: Uint8Array;
-}
-
-export function hashPage(bytes: Uint8Array): Uint8Array {
-  return createHash('sha256').update(bytes).digest();
-}
-
-/**
- * SHA-256 of the counters of a section, 64 hex digits: its default, its size, and each touched page with its place.
- * What is exact and what is not follows from them: exact is what lies above the default. `hashes`: in page order.
- */
-export function digestOf(counters: {
-  readonly defaultSeq: Seq;
-  readonly uidCount: number;
-  readonly hashes: Iterable<readonly [page: number, hash: Uint8Array]>;
-}): string {
-  const digest = createHash('sha256').update(DOMAIN);
-  const head = Buffer.alloc(12);
-  head.writeBigUInt64BE(counters.defaultSeq, 0);
-  head.writeUInt32BE(counters.uidCount, 8);
-  digest.update(head);
-  for (const [page, hash] of counters.hashes) {
-    const place = Buffer.alloc(4);
-    place.writeUInt32BE(page, 0);
-    digest.update(place).update(hash);
-  }
-  return digest.digest('hex');
 }

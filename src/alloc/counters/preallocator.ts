@@ -1,29 +1,27 @@
 import { type Seq, SEQ_MAX } from '../../model/ids.js';
-import { RAISE_AHEAD_MAX, RAISE_LIFT_MAX } from '../../model/window.js';
+import { RAISE_AHEAD_MAX, RAISE_DELTA_MAX } from '../../model/window.js';
 import { LOADS_MAX } from '../../rpc/limits.js';
 import type { SectionLoad } from '../../store/client/client.js';
 
-/** What is left of a window must last this long at the peak rate, in ms: longer than two election rounds. */
+/** The rest of a window must last this long at the peak rate, which is longer than two election rounds. */
 const LOW_WATER_MS = 2_500;
-/** How long one raise is to last at the recent rate, in ms. Less means more log entries, more a longer jump after a crash. */
+/** How long one raise should last at the recent rate. Less means more log entries; more, a larger gap after a crash. */
 export const DEFAULT_RAISE_AHEAD_MS = 60_000;
-/** Twice the low water: a raise must not be due again as soon as it is done. */
+/** Twice the low-water time, so that a raise is not due again as soon as it completes. */
 export const RAISE_AHEAD_MIN_MS = 2 * LOW_WATER_MS;
 export const RAISE_AHEAD_MAX_MS = 600_000;
-/** At low rates a raise starts when this part of raiseBy is left: one in so many. */
-const LOW_WATER_PART = 4n;
-/** A rate measured over less than this says nothing, in ms. */
+/** At low rates, a raise starts when raiseBy divided by this value is left. */
+const LOW_WATER_DIVISOR = 4n;
+/** A shorter sample gives no meaningful rate. */
 const SAMPLE_MIN_MS = 10;
-/** How fast the recent rate forgets, in ms. */
+/** Time constant of the moving averages. */
 const RECENT_MS = 10_000;
-/** The peak halves in this time, in ms. */
 const PEAK_HALF_LIFE_MS = 30_000;
 
 /**
- * When to raise the maxSeq of one section, and to what. Pure: the time is an argument, in ms of one monotonic clock.
+ * Decides when and how far to raise the maxSeq of one section. Pure: the caller passes the monotonic time.
  *
- * All uids of a section share maxSeq but each counts for itself, so the rate that eats the window is that of the
- * hottest counter, trueMax.
+ * The uids of a section share maxSeq but count independently, so only the highest counter, trueMax, uses up the window.
  */
 export class Preallocator {
   readonly #raiseBy: bigint;
@@ -34,7 +32,7 @@ export class Preallocator {
   #recentRate = 0;
   #peakRate = 0;
 
-  /** `aheadMs`: what one raise is to last at the recent rate. */
+  /** `aheadMs` is how long one raise should last at the recent rate. */
   constructor(options: { readonly raiseBy: bigint; readonly aheadMs: number; readonly trueMax: Seq; readonly nowMs: number }) {
     this.#aheadMs = options.aheadMs;
     this.#raiseBy = options.raiseBy < RAISE_AHEAD_MAX ? options.raiseBy : RAISE_AHEAD_MAX;
@@ -42,7 +40,7 @@ export class Preallocator {
     this.#sampledAtMs = options.nowMs;
   }
 
-  /** Tells how far the hottest counter has come. */
+  /** Updates the rates from the progress of trueMax. */
   sample({ trueMax, nowMs }: { readonly trueMax: Seq; readonly nowMs: number }): void {
     const passedMs = nowMs - this.#sampledAtMs;
     if (passedMs < SAMPLE_MIN_MS) return;
@@ -54,31 +52,31 @@ export class Preallocator {
     this.#sampledAtMs = nowMs;
   }
 
-  /** The hottest counter was lifted by `by`, and no number was handed out for it: that is no rate. */
-  lifted(by: bigint): void {
+  /** Excludes an advance of trueMax from the rates, because it handed out no numbers. */
+  excludeAdvance(by: bigint): void {
     this.#sampledSeq = (this.#sampledSeq + by) as Seq;
   }
 
-  /** When no more than this is left of the window, a raise is due. At most half of what a raise can add. */
+  /** A raise is due when no more than this is left of the window. At most half of the largest raise. */
   get lowWater(): bigint {
-    const least = this.#raiseBy / LOW_WATER_PART;
+    const least = this.#raiseBy / LOW_WATER_DIVISOR;
     const wanted = toCount(this.#peakRate * LOW_WATER_MS);
     return min(RAISE_AHEAD_MAX / 2n, wanted > least ? wanted : least);
   }
 
   /**
-   * The maxSeq to ask for, or undefined when the window is ample (or at its end). `needed`: what a waiting call needs
-   * at least; it may lie beyond any window.
+   * Returns the maxSeq to request, or `undefined` if the window is large enough or has reached SEQ_MAX. `needed` is the
+   * highest number that a waiting call needs, and may be far beyond the window.
    */
   target({ trueMax, maxSeq, needed }: { readonly trueMax: Seq; readonly maxSeq: Seq; readonly needed: Seq }): Seq | undefined {
     if (needed <= maxSeq && maxSeq - trueMax > this.lowWater) return undefined;
     const from = needed > trueMax ? needed : trueMax;
-    // No raise lifts by more than the store lets it; what is needed itself never does (ADVANCE_MAX, RANGE_COUNT_MAX).
-    const to = min(SEQ_MAX, min(from + this.#ahead, maxSeq + RAISE_LIFT_MAX));
+    // Stay within the store's limit for one raise. ADVANCE_MAX and RANGE_COUNT_MAX keep `needed` within it.
+    const to = min(SEQ_MAX, min(from + this.#ahead, maxSeq + RAISE_DELTA_MAX));
     return to > maxSeq ? (to as Seq) : undefined;
   }
 
-  /** Between raiseBy and RAISE_AHEAD_MAX, and twice the low water, so that one raise is not due when the last one ends. */
+  /** In [raiseBy, RAISE_AHEAD_MAX] and at least twice the low water, so that raises do not follow back to back. */
   get #ahead(): bigint {
     const byRate = toCount(this.#recentRate * this.#aheadMs);
     const least = max(this.#raiseBy, this.lowWater * 2n);
@@ -98,7 +96,7 @@ function max(one: bigint, other: bigint): bigint {
   return one > other ? one : other;
 }
 
-/** Calls a second to one section, over the last seconds. Pure: the time is an argument, in ms of one monotonic clock. */
+/** A moving average of the calls per second to one section. Pure: the caller passes the monotonic time. */
 export class CallRate {
   #perMs = 0;
   #sampledAtMs: number;
@@ -111,13 +109,13 @@ export class CallRate {
     return this.#perMs * 1000;
   }
 
-  /** After a rest: what came before it is long past, and the rest does not count. */
+  /** Resumes after an idle period. It decays the old rate and excludes that period from the next sample. */
   begin(nowMs: number): void {
     this.#perMs *= Math.exp((this.#sampledAtMs - nowMs) / RECENT_MS);
     this.#sampledAtMs = nowMs;
   }
 
-  /** `calls`: those since the last time. */
+  /** `calls` is the number of calls since the previous sample. */
   sample({ calls, nowMs }: { readonly calls: number; readonly nowMs: number }): void {
     const passedMs = nowMs - this.#sampledAtMs;
     if (passedMs <= 0) return;
@@ -126,7 +124,7 @@ export class CallRate {
   }
 }
 
-/** The loads that a renewal carries: those of the hottest sections, at most LOADS_MAX; whoever is not named counts as idle. */
+/** Returns the loads of up to LOADS_MAX hottest sections for a renewal. The arbiter treats all others as idle. */
 export function hottest(sections: Iterable<Pick<SectionLoad, 'section' | 'callsPerSecond'>>): SectionLoad[] {
   const loads: SectionLoad[] = [];
   for (const { section, callsPerSecond } of sections) {

@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { Notices, type Observer } from '../../base/observer.js';
+import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -9,54 +9,54 @@ import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import type { RaiseItem, RaiseOutcome, SectionLoad, StoreCall } from '../../store/client/client.js';
 import type { AllocEvent } from '../events.js';
 import { hottest } from './preallocator.js';
-import type { RaiseDesk, SectionAllocator } from './section-allocator.js';
+import type { RaiseScheduler, SectionAllocator } from './section-allocator.js';
 
-/** Requests on their way at once; each section is in at most one of them. */
-const REQUESTS_MAX = 4;
-/** The whole budget of one request, in ms; after it the same raises are asked again. */
+/** Maximum number of requests in flight. Each section is in at most one of them. */
+const REQUESTS_MAX = 2;
+/** Total timeout of one request. The same raises are then retried. */
 const REQUEST_TIMEOUT_MS = 2_000;
 const RETRY_BASE_MS = 50;
 const RETRY_MAX_MS = 1_000;
-/** A refused section asks again after this time at the earliest, in ms. */
+/** Minimum delay before a section retries a refused raise. */
 const REFUSED_RETRY_MS = 500;
-/** How often the rates are measured, and the hottest sections found, in ms. */
+/** How often the rates are sampled and the hottest sections are determined. */
 const SAMPLE_EVERY_MS = 1_000;
 
-interface Asked {
+interface RaiseRequest {
   readonly allocator: SectionAllocator;
   readonly to: Seq;
 }
 
-export interface RaiserOptions {
+interface RaiserOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly observe: Observer<AllocEvent>;
   readonly raise: (raises: readonly RaiseItem[], call: StoreCall) => Promise<readonly RaiseOutcome[]>;
-  /** A request, or one raise in it, failed or was refused with this. */
+  /** Called when a request fails or one of its raises is refused. */
   readonly onError: (error: SeqError) => void;
-  /** The store says that a section is not ours: the table may be old. */
+  /** Called when the store denies one of our sections, which suggests that our table is stale. */
   readonly onNotOwner: () => void;
 }
 
 /**
- * Carries out the raises that allocators want: all that became due in one turn travel in one request. An allocator
- * asks again only after its answer, so the queue never holds more than one entry a section.
+ * Sends the allocators' raises to the store, batching all that become due in one turn. An allocator has one raise in
+ * flight at a time, so the queue holds at most one entry per section.
  */
-export class Raiser implements RaiseDesk {
+export class Raiser implements RaiseScheduler {
   readonly #options: RaiserOptions;
   readonly #clock: Clock;
   readonly #due = new Set<SectionAllocator>();
-  /** Those that are called; the rates of the others are 0 and cost nothing. */
+  /** Allocators with recent calls. Idle ones have a rate of 0 and are not sampled. */
   readonly #active = new Set<SectionAllocator>();
   readonly #abort = new AbortController();
-  readonly #failures: Notices;
-  /** Undefined: nobody is active. */
+  readonly #failures: EventThrottle;
+  /** `undefined` while no allocator is active. */
   #stopSampling: (() => void) | undefined;
   #loads: readonly SectionLoad[] = [];
   #isScheduled = false;
-  /** Undefined: nobody wants spans. */
+  /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
-  /** The traced call that made the first of those due that are. */
+  /** The span of the first traced call that made a queued raise due. */
   #cause: Span | undefined;
   #requestCount = 0;
   #failureCount = 0;
@@ -64,10 +64,10 @@ export class Raiser implements RaiseDesk {
   constructor(options: RaiserOptions) {
     this.#options = options;
     this.#clock = options.clock;
-    this.#failures = new Notices({ clock: options.clock });
+    this.#failures = new EventThrottle({ clock: options.clock });
   }
 
-  /** This allocator's raise is due; it is asked for its number at the end of the turn. */
+  /** Queues a raise. Its target is read from the allocator at the end of the turn. */
   due(allocator: SectionAllocator): void {
     if (this.#abort.signal.aborted) return;
     this.#due.add(allocator);
@@ -75,12 +75,12 @@ export class Raiser implements RaiseDesk {
     this.#schedule();
   }
 
-  /** Calls a second to the hottest sections, as of the last second. */
+  /** The call rates of the hottest sections at the last sample. */
   get loads(): readonly SectionLoad[] {
     return this.#loads;
   }
 
-  /** This allocator is called: its rate is measured once a second as long as it does. */
+  /** Samples the allocator once a second until it becomes idle. */
   active(allocator: SectionAllocator): void {
     if (this.#abort.signal.aborted) return;
     this.#active.add(allocator);
@@ -92,7 +92,7 @@ export class Raiser implements RaiseDesk {
   }
 
   stop(): void {
-    this.#abort.abort(new SeqError('CLOSED', 'the AllocSvr stops'));
+    this.#abort.abort(new SeqError('CLOSED', 'the AllocSvr is stopping'));
     this.#stopSampling?.();
     this.#due.clear();
     this.#active.clear();
@@ -110,14 +110,14 @@ export class Raiser implements RaiseDesk {
     this.#clock.defer(() => {
       this.#isScheduled = false;
       const batch = this.#takeBatch();
-      // What does not fit this request goes with the next one.
+      // Raises that do not fit go into the next request.
       this.#schedule();
       if (batch.length > 0) void this.#send(batch);
     });
   }
 
-  #takeBatch(): Asked[] {
-    const batch: Asked[] = [];
+  #takeBatch(): RaiseRequest[] {
+    const batch: RaiseRequest[] = [];
     for (const allocator of this.#due) {
       if (batch.length === RAISES_PER_REQUEST_MAX) break;
       this.#due.delete(allocator);
@@ -127,7 +127,7 @@ export class Raiser implements RaiseDesk {
     return batch;
   }
 
-  async #send(batch: readonly Asked[]): Promise<void> {
+  async #send(batch: readonly RaiseRequest[]): Promise<void> {
     const { signal } = this.#abort;
     const sentAtMs = this.#clock.nowMs();
     this.#requestCount += 1;
@@ -135,7 +135,7 @@ export class Raiser implements RaiseDesk {
       const raises = batch.map(({ allocator: { section, epoch }, to }) => ({ section, epoch, to }));
       const outcomes = await this.#traced(batch, () => this.#options.raise(raises, { timeoutMs: REQUEST_TIMEOUT_MS, signal }));
       this.#failureCount = 0;
-      this.#failures.seriesEnded();
+      this.#failures.reset();
       this.#settle(batch, outcomes, this.#clock.nowMs() - sentAtMs);
     } catch (error) {
       if (!SeqError.is(error)) throw error;
@@ -146,8 +146,8 @@ export class Raiser implements RaiseDesk {
     }
   }
 
-  /** A raise serves many calls: its span belongs to the traced call that made it due, or begins a trace of its own. */
-  #traced<Value>(batch: readonly Asked[], raise: () => Promise<Value>): Promise<Value> {
+  /** A raise serves many calls. Its span is a child of the traced call that made it due, or else starts a new trace. */
+  #traced<Value>(batch: readonly RaiseRequest[], raise: () => Promise<Value>): Promise<Value> {
     if (this.#tracing === undefined) return raise();
     const cause = this.#cause;
     this.#cause = undefined;
@@ -155,7 +155,7 @@ export class Raiser implements RaiseDesk {
     return this.#tracing.during(this.#tracing.start('alloc.advance', cause, { kind: 'client', attributes }), raise);
   }
 
-  #settle(batch: readonly Asked[], outcomes: readonly RaiseOutcome[], tookMs: number): void {
+  #settle(batch: readonly RaiseRequest[], outcomes: readonly RaiseOutcome[], tookMs: number): void {
     const refused: SectionAllocator[] = [];
     for (const [index, { allocator }] of batch.entries()) {
       const outcome = outcomes[index];
@@ -174,18 +174,18 @@ export class Raiser implements RaiseDesk {
     const { section, epoch } = allocator;
     this.#options.observe({ type: 'raiseRefused', section, epoch, error });
     this.#options.onError(error);
-    // Not ours, or so it seems: who waits is told by the table that comes. Any other refusal is the answer itself.
+    // After NOT_OWNER, the next table settles the waiting calls. A non-retryable refusal fails them now.
     if (error.code === 'NOT_OWNER') this.#options.onNotOwner();
     allocator.raiseRefused(error.retryable ? undefined : error.with({ definite: true }));
   }
 
-  /** The outcome is unknown, so nothing is assumed: the identical raises are asked again, and max() makes that harmless. */
-  #retryLater(batch: readonly Asked[], error: SeqError): void {
+  /** Retries the identical raises after an unknown outcome. The store applies max(), so a repeat is harmless. */
+  #retryLater(batch: readonly RaiseRequest[], error: SeqError): void {
     const allocators = batch.map(({ allocator }) => allocator);
     for (const allocator of allocators) allocator.raiseFailed();
     const delayMs = backoffMs(this.#options.random, { attempt: this.#failureCount++, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS });
     this.#resumeAfter(delayMs, allocators);
-    this.#failures.tell((leftOutCount) => this.#options.observe({ type: 'raiseFailed', sectionCount: batch.length, error, leftOutCount }));
+    this.#failures.emit((leftOutCount) => this.#options.observe({ type: 'raiseFailed', sectionCount: batch.length, error, leftOutCount }));
     this.#options.onError(error);
   }
 

@@ -7,16 +7,16 @@ import {
   type CounterPages,
   type CountersView,
   type CurrentSeq,
-  type NearCounters,
+  type HotCounters,
   type SealedCounters,
   sealedFrom,
   SectionCounters,
 } from './counters.js';
 import { CallRate, DEFAULT_RAISE_AHEAD_MS, Preallocator } from './preallocator.js';
 
-/** How many calls may wait for the window of one section; more are told to come back. */
+/** Maximum number of calls waiting for one section's window. Further calls are rejected with a retry hint. */
 export const WAITERS_PER_SECTION_MAX = 2_000;
-/** What the turned-away are told to wait, in ms: a few commits. */
+/** Retry hint when the queue is full: a few commits. */
 const QUEUE_FULL_RETRY_AFTER_MS = 50;
 
 interface Waiter {
@@ -32,25 +32,25 @@ export interface AllocatorOptions {
   readonly base: Seq;
   readonly maxSeq: Seq;
   readonly raiseBy: bigint;
-  /** How long one raise is to last at the recent rate, in ms. Absent: DEFAULT_RAISE_AHEAD_MS. */
+  /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number | undefined;
-  /** What the former owner handed over; absent: every counter begins at base. */
+  /** The previous owner's counters. Without them, every counter starts at `base`. */
   readonly installed?: CounterPages | undefined;
   readonly clock: Clock;
-  readonly raiser: RaiseDesk;
+  readonly raiser: RaiseScheduler;
 }
 
-/** Who carries out the raises of an allocator. */
-export interface RaiseDesk {
-  /** A raise is due: call takeRaise() in your own time. */
+/** Performs raises on behalf of allocators. */
+export interface RaiseScheduler {
+  /** A raise is due. The scheduler calls takeRaise() when it is ready to send. */
   due(allocator: SectionAllocator): void;
-  /** It is called again: call sample() about once a second, until it returns false. */
+  /** The allocator is in use again. The scheduler calls sample() about once a second until that returns false. */
   active(allocator: SectionAllocator): void;
 }
 
 /**
- * The numbers of one section for one epoch: one object, once, for as long as this incarnation has the epoch. A lapsed
- * lease does not touch it. `sealed` and `lost` are for ever: nothing is taken or raised after that.
+ * Hands out the numbers of one section in one epoch. The same object serves the whole epoch and survives an expired
+ * lease. The states `sealed` and `lost` are final: the allocator never serves or raises again.
  */
 export class SectionAllocator {
   readonly section: SectionId;
@@ -58,23 +58,23 @@ export class SectionAllocator {
   readonly #counters: SectionCounters;
   readonly #prealloc: Preallocator;
   readonly #clock: Clock;
-  readonly #raiser: RaiseDesk;
+  readonly #raiser: RaiseScheduler;
   #state: 'open' | 'sealed' | 'lost' = 'open';
   #sealed: SealedCounters | undefined;
-  #isHandedOver = false;
-  /** Calls that went the slow way; callCount at the last sample; calls a second. */
+  #isHandedOff = false;
+  /** Calls served on the slow path. */
   #slowCallCount = 0;
   #sampledCallCount = 0;
   readonly #callRate: CallRate;
-  /** In the order in which they came. */
+  /** In order of arrival. */
   #waiters = new Set<Waiter>();
-  /** What the raise in flight asks for; kept when its outcome is unknown, for the retry must be identical. */
+  /** The target of the raise in flight. It is kept after an unknown outcome, because the retry must be identical. */
   #raisingTo: Seq | undefined;
   #isInFlight = false;
-  /** No raise starts until resumeRaising(): the last one failed. */
+  /** Set after a failed raise. No raise starts until resumeRaising(). */
   #isHeld = false;
   #isActive = false;
-  /** The next raise is due when trueMax gets here. */
+  /** The next raise is due when trueMax reaches this value. */
   #dueAt: bigint;
 
   constructor(options: AllocatorOptions) {
@@ -89,16 +89,16 @@ export class SectionAllocator {
     this.#dueAt = maxSeq - this.#prealloc.lowWater;
   }
 
-  /** For frames: closed, by its limit, whenever anything else is to be done or said. */
-  get near(): NearCounters {
-    return this.#counters.near;
+  /** The counters for the fast path. Their limit blocks any call that needs the slow path. */
+  get hot(): HotCounters {
+    return this.#counters.hot;
   }
 
   get isOpen(): boolean {
     return this.#state === 'open';
   }
 
-  /** The table gave the epoch's section to somebody else, or to nobody. */
+  /** Whether a table has ended this epoch. */
   get isLost(): boolean {
     return this.#state === 'lost';
   }
@@ -111,17 +111,17 @@ export class SectionAllocator {
     return this.#counters.trueMax;
   }
 
-  /** Calls that took numbers, since it was opened. */
+  /** Calls that took numbers since the section was opened. */
   get callCount(): number {
-    return this.#slowCallCount + this.near.takenCount;
+    return this.#slowCallCount + this.hot.takenCount;
   }
 
-  /** Calls a second over the last seconds, as of the last sample. */
+  /** The moving average at the last sample. */
   get callsPerSecond(): number {
     return this.#callRate.perSecond;
   }
 
-  /** What is left of the window, in units of what is left when a raise is due: below 1 one is due, 0 means that calls wait. */
+  /** The remaining window divided by the low water. Below 1 a raise is due, and at 0 calls must wait. */
   get headroomRatio(): number {
     const { maxSeq, trueMax } = this.#counters;
     return Number(maxSeq - trueMax) / Number(maxSeq - this.#dueAt || 1n);
@@ -131,7 +131,6 @@ export class SectionAllocator {
     return this.#counters.residentUidCount;
   }
 
-  /** No raise begins while one is in flight, or held because the last one failed. */
   get underWay(): UnderWay {
     return { windowWaiters: this.#waiters.size, raises: Number(this.#isInFlight), heldRaises: Number(this.#isHeld) };
   }
@@ -140,28 +139,28 @@ export class SectionAllocator {
     return this.#counters.current(slot);
   }
 
-  /** The first of `count` numbers, or undefined when the window is too small: wait then. Throws OUT_OF_RANGE. */
+  /** Takes `count` numbers and returns the first, or `undefined` if the window is too small. Throws OUT_OF_RANGE. */
   take(slot: Slot, count: number): Seq | undefined {
     assert(this.#state === 'open', 'a sealed or lost epoch never serves again');
-    const last = this.near.take(slot, count, -1);
+    const last = this.hot.take(slot, count, -1);
     if (last >= 0) return toSeq(this.#counters.defaultSeq + BigInt(last - count + 1));
     if (!this.#isActive) this.#activate();
     this.#slowCallCount += 1;
     const first = this.#counters.next(slot, count);
-    if (this.#counters.trueMax >= this.#dueAt) this.#nudge();
+    if (this.#counters.trueMax >= this.#dueAt) this.#requestRaise();
     return first;
   }
 
   /**
-   * Resolves when the window may be large enough for `count` numbers, or when this object was sealed or lost: whoever
-   * waited must check everything again. Rejects with TIMEOUT at `deadlineMs` of the clock, with RESOURCE_EXHAUSTED at
-   * once when WAITERS_PER_SECTION_MAX wait already; both are definite. Throws OUT_OF_RANGE.
+   * Resolves when the window may hold `count` numbers, or when the allocator is sealed or lost. The caller must then
+   * check everything again. Rejects definitely with TIMEOUT at `deadlineMs`, or with RESOURCE_EXHAUSTED if
+   * WAITERS_PER_SECTION_MAX calls are already waiting. Throws OUT_OF_RANGE.
    */
   waitForWindow({ slot, count, deadlineMs }: { readonly slot: Slot; readonly count: number; readonly deadlineMs: number }): Promise<void> {
     return this.#waitFor(this.#counters.neededFor(slot, count), deadlineMs);
   }
 
-  /** As waitForWindow(), for advance(slot, to). */
+  /** Waits until the window allows advance(slot, to), with the same outcomes as waitForWindow(). */
   waitForAdvance({ slot, to, deadlineMs }: { readonly slot: Slot; readonly to: bigint; readonly deadlineMs: number }): Promise<void> {
     return this.#waitFor(this.#counters.neededForAdvance(slot, to), deadlineMs);
   }
@@ -169,7 +168,7 @@ export class SectionAllocator {
   #waitFor(needed: Seq, deadlineMs: number): Promise<void> {
     assert(this.#state === 'open', 'a sealed or lost epoch never raises again');
     if (this.#waiters.size >= WAITERS_PER_SECTION_MAX) {
-      const message = `${WAITERS_PER_SECTION_MAX} calls wait for section ${this.section} already`;
+      const message = `${WAITERS_PER_SECTION_MAX} calls are already waiting for section ${this.section}`;
       return Promise.reject(new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: QUEUE_FULL_RETRY_AFTER_MS }));
     }
     return new Promise((resolve, reject) => {
@@ -190,13 +189,13 @@ export class SectionAllocator {
         },
       };
       this.#waiters.add(waiter);
-      this.#nudge();
+      this.#requestRaise();
     });
   }
 
   /**
-   * What to ask of the store now, or undefined when no raise is due. One is in flight from here until raised(),
-   * raiseFailed() or raiseRefused(); a retry after an unknown outcome asks for the very same.
+   * Returns the maxSeq to request, or `undefined` if no raise is due. The raise is in flight until raised(),
+   * raiseFailed() or raiseRefused(). A retry after an unknown outcome gets the same value.
    */
   takeRaise(): Seq | undefined {
     if (this.#state !== 'open' || this.#isHeld || this.#isInFlight) return undefined;
@@ -211,7 +210,7 @@ export class SectionAllocator {
     return this.#raisingTo;
   }
 
-  /** Measures the rates, about once a second. False: nobody called since the last time, so call no more. */
+  /** Samples the rates. Returns false if there was no call since the last sample, so that sampling can stop. */
   sample(): boolean {
     this.#measure();
     const { callCount } = this;
@@ -220,18 +219,18 @@ export class SectionAllocator {
     this.#callRate.sample({ calls, nowMs: this.#clock.nowMs() });
     this.#isActive = this.#state === 'open' && calls > 0;
     this.#setFastLimit();
-    if (this.#isActive && this.#counters.trueMax >= this.#dueAt) this.#nudge();
+    if (this.#isActive && this.#counters.trueMax >= this.#dueAt) this.#requestRaise();
     return this.#isActive;
   }
 
-  /** The raise was committed: only now may numbers above the old ceiling leave. Wakes who waited, in order. */
+  /** Records a committed raise and wakes waiters in order. Only now may numbers above the old maxSeq be handed out. */
   raised(maxSeq: Seq): void {
     this.#raisingTo = undefined;
     this.#isInFlight = false;
     this.learnMaxSeq(maxSeq);
   }
 
-  /** A table or a raise told what is committed for this epoch. Too late for one that was sealed or lost meanwhile. */
+  /** Applies a committed maxSeq from a table or a raise. A sealed or lost allocator ignores it. */
   learnMaxSeq(maxSeq: Seq): void {
     if (this.#state !== 'open') return;
     this.#counters.raiseTo(maxSeq);
@@ -242,16 +241,16 @@ export class SectionAllocator {
       this.#waiters.delete(waiter);
       waiter.wake();
     }
-    if (this.#waiters.size > 0) this.#nudge();
+    if (this.#waiters.size > 0) this.#requestRaise();
   }
 
-  /** The outcome is unknown: nothing is assumed, and nothing is asked until resumeRaising(). */
+  /** Records an unknown outcome. maxSeq stays unchanged, and raising pauses until resumeRaising(). */
   raiseFailed(): void {
     this.#isInFlight = false;
     this.#isHeld = true;
   }
 
-  /** The store refused: the calls that wait for more than there is get `error`, which is definite, when one is given. */
+  /** Records a refusal by the store. If a (definite) `error` is given, the waiting calls fail with it. */
   raiseRefused(error: SeqError | undefined): void {
     this.#raisingTo = undefined;
     this.#isInFlight = false;
@@ -262,7 +261,7 @@ export class SectionAllocator {
     for (const waiter of waiters) waiter.fail(error);
   }
 
-  /** Tries again what failed, if it is still wanted. */
+  /** Retries a failed raise if it is still needed. */
   resumeRaising(): void {
     this.#isHeld = false;
     const isWanted = this.#raisingTo !== undefined || this.#waiters.size > 0 || this.#counters.trueMax >= this.#dueAt;
@@ -270,58 +269,58 @@ export class SectionAllocator {
   }
 
   /**
-   * Ends serving and raising for good and returns the highest number handed out. `handsOver`: the counters will be there for
-   * the next owner, so the release says their digest. A repeat changes nothing: every release says the same.
+   * Stops serving and raising for good and returns the highest number handed out. With `handsOff`, the counters stay
+   * available to the successor and the release carries their digest. Sealing again changes nothing.
    */
-  seal({ handsOver = false } = {}): Seq {
+  seal({ handsOff = false } = {}): Seq {
     if (this.#state === 'open') {
       this.#end('sealed');
-      this.#isHandedOver = handsOver;
+      this.#isHandedOff = handsOff;
     }
     return this.#counters.trueMax;
   }
 
-  /** What the release says of the counters; undefined: nothing is handed over, or nothing was touched. */
+  /** The digest for the release, or `undefined` if the counters are untouched or not handed off. */
   get digest(): string | undefined {
-    return this.#isHandedOver ? this.sealedCounters().digest : undefined;
+    return this.#isHandedOff ? this.sealedCounters().digest : undefined;
   }
 
-  /** Nobody will have the counters after all, so the release says none. Call it before the release, or never. */
+  /** Omits the digest from the release, because no successor can get the counters. Call it only BEFORE the release. */
   withholdCounters(): void {
-    assert(this.#state !== 'open', 'what is sealed does not change');
-    this.#isHandedOver = false;
+    assert(this.#state !== 'open', 'the allocator is sealed or lost');
+    this.#isHandedOff = false;
   }
 
-  /** Call only when it is sealed or lost: it does not change any more. */
+  /** Returns the final counters. The allocator must be sealed or lost. */
   sealedCounters(): SealedCounters {
-    assert(this.#state !== 'open', 'what is sealed does not change');
+    assert(this.#state !== 'open', 'the allocator is sealed or lost');
     this.#sealed ??= sealedFrom(this.section, this.epoch, this.#counters);
     return this.#sealed;
   }
 
-  /** For whoever copies them to a successor. */
+  /** The live counters, for copying to a successor. */
   get counters(): CountersView {
     return this.#counters;
   }
 
-  /** Lifts a counter, forward only; undefined: the window must reach `to` first. Throws as SectionCounters.advance. */
+  /** Advances a counter. Returns `undefined` if maxSeq must be raised first. See SectionCounters.advance(). */
   advance(slot: Slot, to: bigint): Seq | undefined {
     assert(this.#state === 'open', 'a sealed or lost epoch never serves again');
     if (!this.#isActive) this.#activate();
     this.#slowCallCount += 1;
     const before = this.#counters.trueMax;
     const seq = this.#counters.advance(slot, to);
-    this.#prealloc.lifted(this.#counters.trueMax - before);
-    if (this.#counters.trueMax >= this.#dueAt) this.#nudge();
+    this.#prealloc.excludeAdvance(this.#counters.trueMax - before);
+    if (this.#counters.trueMax >= this.#dueAt) this.#requestRaise();
     return seq;
   }
 
-  /** The epoch is over: this memory must never serve again, also when the same owner gets the section back. */
+  /** Ends the epoch. These counters never serve again, even if this AllocSvr gets the section back. */
   lose(): void {
     this.#end('lost');
   }
 
-  /** A quiet section is not sampled; from here on it is. The quiet time must not count into the new rate. */
+  /** Resumes sampling after an idle period, which must not count towards the new rate. */
   #activate(): void {
     this.#isActive = true;
     this.#measure();
@@ -335,12 +334,12 @@ export class SectionAllocator {
     this.#setFastLimit();
   }
 
-  /** To be called when the state, the window or what is due has changed. A number that makes a raise due goes the slow way, which asks for it. */
+  /** Call after the state, maxSeq or #dueAt changes. The number that makes a raise due must take the slow path. */
   #setFastLimit(): void {
-    this.near.limit = this.#state === 'open' && this.#isActive ? this.#counters.limitUpTo(this.#dueAt - 1n) : -1;
+    this.hot.limit = this.#state === 'open' && this.#isActive ? this.#counters.limitUpTo(this.#dueAt - 1n) : -1;
   }
 
-  #nudge(): void {
+  #requestRaise(): void {
     if (this.#raisingTo === undefined && !this.#isHeld) this.#raiser.due(this);
   }
 

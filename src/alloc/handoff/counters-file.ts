@@ -7,19 +7,19 @@ import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../
 import { PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
 import type { SealedCounters } from '../counters/counters.js';
 import type { SavedCounters } from './handoff.js';
-import { Stage } from './receiver.js';
+import { CounterAssembler } from './receiver.js';
 
 const FILE = 'counters';
-/** First line of the file: what it is, and whose. */
+/** Starts the header line, which continues with the cluster id and the AllocSvr's id. */
 const MAGIC = 'seqsvr counters 1';
-/** A file above it is not read, in bytes: it would not be one of ours. */
+/** A larger file is rejected as invalid. */
 const FILE_BYTES_MAX = 4 * 2 ** 30;
 const SHA_BYTES = 32;
 
 /**
- * Counters in a file, for a clean stop with nobody to take over (DESIGN 3.2): a line that says whose they are, a
- * length-prefixed record for each section, SHA-256 of all that. Whether the counters count is decided by the digest in the
- * Raft log, so an old copy of the file is as good as none.
+ * Keeps counters over a clean stop without a successor. The file has a header line, one length-prefixed record per
+ * section, and a SHA-256 of all that. Counters are used only if they match the digest in the Raft log, so a stale copy
+ * of the file is harmless (allocation rule 16a).
  */
 export class CountersFile implements SavedCounters {
   readonly #folder: string;
@@ -32,7 +32,7 @@ export class CountersFile implements SavedCounters {
   }
 
   async save(sealed: readonly SealedCounters[], clusterId: string): Promise<number> {
-    // What is on its way out must not take the new one with it.
+    // A pending removal must not delete the new file.
     await this.#removing;
     await mkdir(this.#folder, { recursive: true });
     const path = join(this.#folder, FILE);
@@ -45,7 +45,7 @@ export class CountersFile implements SavedCounters {
         await file.writeFile(bytes);
         written += bytes.length;
       };
-      await put(Buffer.from(this.#head(clusterId)));
+      await put(Buffer.from(this.#header(clusterId)));
       for (const each of sealed) {
         const record = recordOf(each);
         const length = Buffer.alloc(4);
@@ -79,22 +79,22 @@ export class CountersFile implements SavedCounters {
     }
     if (bytes.length > FILE_BYTES_MAX) return { refused: `${path} is too large: ${bytes.length} bytes` };
     const [content, sha] = [bytes.subarray(0, -SHA_BYTES), bytes.subarray(-SHA_BYTES)];
-    if (bytes.length < SHA_BYTES || !createHash('sha256').update(content).digest().equals(sha))
-      return { refused: `${path} is damaged, or was not written to its end` };
-    const head = Buffer.from(this.#head(clusterId));
-    if (!content.subarray(0, head.length).equals(head)) return { refused: `${path} is not of AllocSvr ${this.#owner} in cluster ${clusterId}` };
+    if (bytes.length < SHA_BYTES || !createHash('sha256').update(content).digest().equals(sha)) return { refused: `${path} is damaged or truncated` };
+    const head = Buffer.from(this.#header(clusterId));
+    if (!content.subarray(0, head.length).equals(head))
+      return { refused: `${path} does not belong to AllocSvr ${this.#owner} in cluster ${clusterId}` };
     return sectionsIn(content.subarray(head.length), uidCountOf);
   }
 
   remove(): Promise<string | undefined> {
     this.#removing = rm(join(this.#folder, FILE), { force: true }).then(
       () => undefined,
-      (error: unknown) => `the counters that are of no more use could not be removed: ${messageOf(error)}`,
+      (error: unknown) => `could not remove the obsolete counters file: ${messageOf(error)}`,
     );
     return this.#removing;
   }
 
-  #head(clusterId: string): string {
+  #header(clusterId: string): string {
     return `${MAGIC} ${clusterId} ${this.#owner}\n`;
   }
 }
@@ -112,7 +112,7 @@ function recordOf(sealed: SealedCounters): Uint8Array {
   }).finish();
 }
 
-/** The hash of the file has been checked; each record is checked as what comes from another AllocSvr is. */
+/** Decodes the records after the checksum has passed. Each is validated like counters from another AllocSvr. */
 function sectionsIn(content: Buffer, uidCountOf: (section: SectionId) => number): readonly SealedCounters[] | { readonly refused: string } {
   const found: SealedCounters[] = [];
   try {
@@ -123,14 +123,14 @@ function sectionsIn(content: Buffer, uidCountOf: (section: SectionId) => number)
       for (const seal of sealed) {
         const section = toSectionId(seal.section);
         const epoch = epochFromWire(seal.epoch);
-        const stage = new Stage({ section, epoch, uidCount: uidCountOf(section) });
-        for (const { page, counters } of pages) stage.add({ page, bytes: counters });
-        stage.end({ epoch, defaultSeq: seqFromWire(seal.defaultSeq), trueMax: seqFromWire(seal.trueMax), digest: digestFromWire(seal.digest) });
-        found.push(stage);
+        const assembler = new CounterAssembler({ section, epoch, uidCount: uidCountOf(section) });
+        for (const { page, counters } of pages) assembler.add({ page, bytes: counters });
+        assembler.end({ epoch, defaultSeq: seqFromWire(seal.defaultSeq), trueMax: seqFromWire(seal.trueMax), digest: digestFromWire(seal.digest) });
+        found.push(assembler);
       }
     }
   } catch (error) {
-    return { refused: `a record of the file is not one: ${messageOf(error)}` };
+    return { refused: `the file has an invalid record: ${messageOf(error)}` };
   }
   return found;
 }

@@ -1,18 +1,18 @@
 import type { Clock } from '../../base/clock.js';
 import type { SeqError } from '../../base/errors.js';
-import { Notices, type Observer } from '../../base/observer.js';
+import { EventThrottle, type Observer } from '../../base/observer.js';
 import type { Random } from '../../base/random.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
-import type { WindowRun } from '../../model/window.js';
+import type { WindowRange } from '../../model/window.js';
 import type { Assignment } from '../../store/client/client.js';
 import type { SealedCounters } from '../counters/counters.js';
 import type { OwnedSections } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
-import { HandoffIntake, type PullCounters } from './receiver.js';
-import { HandoffSource } from './sender.js';
+import { HandoffReceiver, type PullCounters } from './receiver.js';
+import { HandoffSender } from './sender.js';
 
-export interface HandoverOptions {
+interface HandoffCoordinatorOptions {
   readonly id: AllocId;
   readonly clock: Clock;
   readonly random: Random;
@@ -20,77 +20,78 @@ export interface HandoverOptions {
   readonly sections: OwnedSections;
   readonly pull: PullCounters;
   readonly uidCountOf: (section: SectionId) => number;
-  /** Seals all of them in this very turn, and begins to release them. */
+  /** Seals the allocators synchronously and starts to release them. */
   readonly seal: (allocators: readonly SectionAllocator[]) => void;
-  /** Where counters go on a clean stop with nobody to take over. Undefined: nowhere, and uids jump then. */
+  /** Keeps the counters over a clean stop without a successor. If `undefined`, uids skip numbers after such a stop. */
   readonly saved: SavedCounters | undefined;
 }
 
-/** A place for counters that survives the process. */
+/** Storage for counters that outlives the process. */
 export interface SavedCounters {
-  /** On disk when it resolves. Returns how many bytes it is. Rejects when it could not be written. */
+  /** Resolves with the size in bytes once the counters are durable. Rejects if the write fails. */
   save(sealed: readonly SealedCounters[], clusterId: string): Promise<number>;
-  /** What a former run left, or why it cannot be believed. */
+  /** Returns the counters that a previous incarnation saved, or the reason why they are invalid. */
   load(whose: {
     readonly clusterId: string;
     readonly uidCountOf: (section: SectionId) => number;
   }): Promise<readonly SealedCounters[] | { readonly refused: string }>;
-  /** They are of no more use. Returns why they could not be removed. */
+  /** Removes the saved counters. Resolves with a reason if that fails. */
   remove(): Promise<string | undefined>;
 }
 
-/** Counters that change hands, both ways, for one incarnation (DESIGN 3.2). */
-export class Handover {
-  readonly source: HandoffSource;
-  readonly #options: HandoverOptions;
-  readonly #intake: HandoffIntake;
+/** Coordinates the outgoing and incoming handoffs of one incarnation (allocation rules 15 and 16). */
+export class HandoffCoordinator {
+  readonly sender: HandoffSender;
+  readonly #options: HandoffCoordinatorOptions;
+  readonly #receiver: HandoffReceiver;
   #hasRestored = false;
   #isStopped = false;
   readonly #installing = new Map<SectionId, { readonly epoch: number; readonly done: Promise<void> }>();
 
-  constructor(options: HandoverOptions) {
+  constructor(options: HandoffCoordinatorOptions) {
     const { clock, random, sections, pull, uidCountOf, observe } = options;
     this.#options = options;
-    const broken = new Notices({ clock });
-    this.source = new HandoffSource({
+    const broken = new EventThrottle({ clock });
+    this.sender = new HandoffSender({
       clock,
-      // One that nobody asked for has no counters: it is given back by itself.
+      // Do not open an unused section here. It has no counters and is released separately.
       allocatorOf: (section) => sections.at(section),
       isLeavingTo: (section, allocId) => sections.isLeavingTo(section, allocId),
       seal: (allocators) => {
         if (allocators.length > 0) options.seal(allocators);
       },
-      onForgotten: () => this.#checkRestored(),
+      onDropped: () => this.#checkRestored(),
     });
-    this.#intake = new HandoffIntake({
+    this.#receiver = new HandoffReceiver({
       clock,
       random,
       pull,
       uidCountOf,
-      onBroken: (address: string, error: SeqError) => broken.tell((leftOutCount) => observe({ type: 'handoffBroken', address, error, leftOutCount })),
+      onStreamError: (address: string, error: SeqError) =>
+        broken.emit((leftOutCount) => observe({ type: 'handoffBroken', address, error, leftOutCount })),
     });
   }
 
-  /** Finds what a former run of this AllocSvr left behind: the digest in the table decides whether it counts. */
-  async findCounters(clusterId: string): Promise<void> {
+  /** Loads the counters that a previous incarnation saved. The digest in the table decides whether they are used. */
+  async loadSavedCounters(clusterId: string): Promise<void> {
     const { saved, observe, uidCountOf } = this.#options;
     const found = (await saved?.load({ clusterId, uidCountOf })) ?? [];
     if ('refused' in found) return observe({ type: 'countersRefused', why: found.refused });
     if (found.length === 0) return;
     observe({ type: 'countersFound', sectionCount: found.length });
-    for (const sealed of found) this.source.keep(sealed, { isRestored: true });
+    for (const sealed of found) this.sender.keep(sealed, { isRestored: true });
     this.#hasRestored = true;
   }
 
-  /** A newer table was adopted, which has each section in this epoch. */
+  /** Starts the handoffs of a newly adopted table. `epochOf` returns a section's epoch in that table. */
   adopted({ incoming }: Assignment, epochOf: (section: SectionId) => Epoch): void {
-    this.source.adopted(epochOf);
+    this.sender.adopted(epochOf);
     const { sections } = this.#options;
-    for (const section of sections.awaitedOnes()) this.#begin(section);
-    this.#intake.expect(incoming, (section) => sections.awaited(section) !== undefined);
+    for (const section of sections.awaitedSections()) this.#begin(section);
+    this.#receiver.expect(incoming, (section) => sections.awaited(section) !== undefined);
   }
 
-  /** Resolves once the section's counters are installed, or it was found that they never will be; undefined: nothing is awaited. */
+  /** Resolves when the section opens, with or without counters. Returns `undefined` if it awaits no handoff. */
   installing(section: SectionId): Promise<void> | undefined {
     return this.#installing.get(section)?.done;
   }
@@ -102,42 +103,42 @@ export class Handover {
 
   stop(): void {
     this.#isStopped = true;
-    this.#intake.stop();
+    this.#receiver.stop();
   }
 
   #checkRestored(): void {
-    if (!this.#hasRestored || this.source.restoredCount > 0) return;
+    if (!this.#hasRestored || this.sender.restoredCount > 0) return;
     this.#hasRestored = false;
     void this.#removeCounters();
   }
 
-  /** An old copy does no harm, for no table has its digests any more; but it is of no use either. */
+  /** Only frees space. A stale file is harmless, because no table has its digests any more. */
   async #removeCounters(): Promise<void> {
     const why = await this.#options.saved?.remove();
     if (why !== undefined) this.#options.observe({ type: 'countersRefused', why });
   }
 
   #begin(section: SectionId): void {
-    const run = this.#options.sections.awaited(section);
-    if (run === undefined || this.#installing.get(section)?.epoch === run.epoch) return;
-    const done = this.#install(section, run).finally(() => {
-      if (this.#installing.get(section)?.epoch === run.epoch) this.#installing.delete(section);
+    const range = this.#options.sections.awaited(section);
+    if (range === undefined || this.#installing.get(section)?.epoch === range.epoch) return;
+    const done = this.#install(section, range).finally(() => {
+      if (this.#installing.get(section)?.epoch === range.epoch) this.#installing.delete(section);
     });
-    this.#installing.set(section, { epoch: run.epoch, done });
+    this.#installing.set(section, { epoch: range.epoch, done });
   }
 
-  async #install(section: SectionId, { epoch, base, handoff }: WindowRun): Promise<void> {
+  async #install(section: SectionId, { epoch, base, handoff }: WindowRange): Promise<void> {
     if (handoff === undefined) return;
     const { clock, sections, observe, id } = this.#options;
     const startMs = clock.nowMs();
-    const own = this.source.take(section, handoff.epoch);
-    // An old copy of the file has another digest than the one that was committed.
+    const own = this.sender.take(section, handoff.epoch);
+    // A stale file does not match the committed digest.
     const ours = own?.digest === handoff.digest ? own : undefined;
-    const found = handoff.from === id ? ours : await this.#intake.take(section, handoff, handoff.fromAddress);
-    // The digest does not say how far they reach. Above `base` lie the numbers of this epoch.
+    const found = handoff.from === id ? ours : await this.#receiver.take(section, handoff, handoff.fromAddress);
+    // The digest does not cover trueMax, and numbers above `base` belong to this epoch.
     const counters = found !== undefined && found.trueMax <= base ? found : undefined;
     if (this.#isStopped) return;
-    // Refused when the epoch is over, or was opened meanwhile: foreign counters come before the first answer or never.
+    // install() refuses if the epoch has ended or was opened meanwhile: counters must precede the first answer.
     if (!sections.install(section, epoch, counters)) return;
     const tookMs = clock.nowMs() - startMs;
     if (counters === undefined) observe({ type: 'handoffFellBack', section, epoch, from: handoff.from, tookMs });

@@ -3,140 +3,148 @@ import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { Epoch, SectionId, Seq } from '../../model/ids.js';
-import type { Handoff, IncomingRun } from '../../model/window.js';
+import type { Handoff, IncomingRange } from '../../model/window.js';
 import type { SealedCounters } from '../counters/counters.js';
 import { checkPage, type CounterPage, digestOf, hashPage, slotCountOf, SLOTS_PER_PAGE } from '../counters/page.js';
 
-/** Sections of one pull: they are sealed together, so fewer make the pause of each shorter. */
+/** The sections of one pull are sealed together, so a smaller pull pauses each of them for less time. */
 const SECTIONS_PER_PULL = 32;
-/** How long a section whose owner has gone may wait for its counters, in ms; then it begins at what the owner stated (DESIGN 3.2). */
+/** How long a released section waits for its counters. It then starts from the trueMax in the release. */
 export const INSTALL_LIMIT_MS = 1_000;
-/** The longest that one stream may take, in ms: an owner that hangs must not hold up others for ever. */
+/** Timeout of one stream, so that a hanging owner cannot block other handoffs for ever. */
 const PULL_LIMIT_MS = 10_000;
 const RETRY_BASE_MS = 20;
 const RETRY_MAX_MS = 250;
 
 /** One section of a pull. */
-export interface Wanted {
+export interface PullSection {
   readonly section: SectionId;
   readonly epoch: Epoch;
-  /** Hashes of the pages that are here already. */
+  /** Hashes of the pages already received. */
   readonly has: ReadonlyMap<number, Uint8Array>;
 }
 
-export interface PulledPage {
+interface PulledPage {
   readonly section: SectionId;
   readonly page: number;
   readonly bytes: Uint8Array;
 }
 
-export interface PulledSeal extends EndMark {
+/** The untrusted summary that follows a section's pages. */
+interface Trailer {
+  readonly epoch: Epoch;
+  readonly defaultSeq: Seq;
+  readonly trueMax: Seq;
+  readonly digest: string | undefined;
+}
+
+interface PulledTrailer extends Trailer {
   readonly section: SectionId;
 }
 
-export interface PullHandlers {
+interface PullHandlers {
   onPages(pages: readonly PulledPage[]): void;
-  onSealed(seals: readonly PulledSeal[]): void;
+  onSealed(seals: readonly PulledTrailer[]): void;
 }
 
-/** Opens one stream to the owner at `address`; resolves when it has ended, rejects with a SeqError when it broke. */
-export type PullCounters = (address: string, wanted: readonly Wanted[], handlers: PullHandlers, signal: AbortSignal) => Promise<void>;
+/** Pulls over one stream from the owner at `address`. Resolves when it ends, or rejects with a SeqError. */
+export type PullCounters = (address: string, wanted: readonly PullSection[], handlers: PullHandlers, signal: AbortSignal) => Promise<void>;
 
-export interface HandoffIntakeOptions {
+interface HandoffReceiverOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly pull: PullCounters;
   /** How many slots a section has. */
   readonly uidCountOf: (section: SectionId) => number;
-  /** A stream broke: told for the log. */
-  readonly onBroken: (address: string, error: SeqError) => void;
+  /** Reports a failed stream for logging. */
+  readonly onStreamError: (address: string, error: SeqError) => void;
 }
 
 /**
- * The successor's side of a hand-off (DESIGN 3.2): copies the counters of sections that are to come, one stream an owner, and
- * gives out what was copied only if it has the digest that was committed. That digest is all that is believed.
+ * The successor's side of a handoff. It copies the counters of incoming sections over one stream per owner, and returns
+ * a copy only if it matches the committed digest (allocation rule 16).
  */
-export class HandoffIntake {
-  readonly #options: HandoffIntakeOptions;
-  readonly #staged = new Map<SectionId, Stage>();
-  /** Sections that should be here, by the address of who has them. */
-  #coming = new Map<string, readonly { readonly section: SectionId; readonly epoch: Epoch }[]>();
+export class HandoffReceiver {
+  readonly #options: HandoffReceiverOptions;
+  readonly #assemblers = new Map<SectionId, CounterAssembler>();
+  /** Incoming sections by their owner's address. */
+  #incoming = new Map<string, readonly { readonly section: SectionId; readonly epoch: Epoch }[]>();
   readonly #pulling = new Map<string, Promise<void>>();
-  /** Whoever waits for the end of a section's counters. */
-  readonly #awaited = new Map<SectionId, () => void>();
+  /** Callbacks that wait for a section's trailer. */
+  readonly #trailerWaiters = new Map<SectionId, () => void>();
   readonly #stopped = new AbortController();
 
-  constructor(options: HandoffIntakeOptions) {
+  constructor(options: HandoffReceiverOptions) {
     this.#options = options;
   }
 
-  /** The sections that planned moves are to bring, by the newest table. What else was copied is forgotten, unless `isAwaited`. */
-  expect(incoming: readonly IncomingRun[], isAwaited: (section: SectionId) => boolean): void {
-    const coming = new Map<string, { section: SectionId; epoch: Epoch }[]>();
+  /** Starts to pull the newest table's incoming sections. Drops the copies of other sections unless `isAwaited`. */
+  expect(incoming: readonly IncomingRange[], isAwaited: (section: SectionId) => boolean): void {
+    const byAddress = new Map<string, { section: SectionId; epoch: Epoch }[]>();
     const wanted = new Map<SectionId, Epoch>();
     for (const { firstSection, sectionCount, epoch, fromAddress } of incoming) {
-      const list = coming.get(fromAddress) ?? [];
-      coming.set(fromAddress, list);
+      const list = byAddress.get(fromAddress) ?? [];
+      byAddress.set(fromAddress, list);
       for (let section: number = firstSection; section < firstSection + sectionCount; section += 1) {
         list.push({ section: section as SectionId, epoch });
         wanted.set(section as SectionId, epoch);
       }
     }
-    this.#coming = coming;
-    for (const [section, { epoch }] of this.#staged) if (wanted.get(section) !== epoch && !isAwaited(section)) this.#staged.delete(section);
-    for (const address of coming.keys()) this.#start(address);
+    this.#incoming = byAddress;
+    for (const [section, { epoch }] of this.#assemblers) if (wanted.get(section) !== epoch && !isAwaited(section)) this.#assemblers.delete(section);
+    for (const address of byAddress.keys()) this.#start(address);
   }
 
   /**
-   * The counters that were committed as `handoff`, or undefined when they are not to be had within INSTALL_LIMIT_MS: then the
-   * section begins at its base, for good. What was copied is forgotten either way.
+   * Returns the counters that match `handoff`, or `undefined` if they do not arrive within INSTALL_LIMIT_MS, in which
+   * case the section starts from its base for good. The receiver drops its copy either way.
    */
   async take(section: SectionId, handoff: Handoff, fromAddress: string | undefined): Promise<SealedCounters | undefined> {
     const { clock, random } = this.#options;
     const deadlineMs = clock.nowMs() + INSTALL_LIMIT_MS;
     try {
       for (let attempt = 0; !this.#stopped.signal.aborted; attempt += 1) {
-        const ready = this.#ready(section, handoff);
+        const ready = this.#verifiedCopy(section, handoff);
         if (ready !== undefined) return ready;
-        // Sealed, and yet not what was committed: what came is worth nothing.
-        if (this.#isSealed(section, handoff.epoch)) this.#staged.delete(section);
+        // A complete copy that does not match the committed digest is useless.
+        if (this.#isComplete(section, handoff.epoch)) this.#assemblers.delete(section);
         const leftMs = deadlineMs - clock.nowMs();
         if (leftMs <= 0 || fromAddress === undefined) return undefined;
-        // Not at once: whoever sends what is worth nothing must not be asked without a break.
+        // Back off, so that an owner that sends useless counters is not polled in a tight loop.
         const pauseMs = attempt === 0 ? 0 : backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS });
         if (attempt > 0) await sleep(clock, Math.min(leftMs, pauseMs), this.#stopped.signal);
         await this.#fetch(fromAddress, section, handoff, { attempt, leftMs: leftMs - pauseMs });
       }
       return undefined;
     } finally {
-      this.#staged.delete(section);
+      this.#assemblers.delete(section);
     }
   }
 
   stop(): void {
-    this.#stopped.abort(new SeqError('CLOSED', 'the AllocSvr stops'));
+    this.#stopped.abort(new SeqError('CLOSED', 'the AllocSvr is stopping'));
   }
 
-  /** The digest is all that lets counters in: where they come from proves nothing. */
-  #ready(section: SectionId, { epoch, digest }: Handoff): SealedCounters | undefined {
-    const staged = this.#staged.get(section);
-    return staged?.epoch === epoch && staged.isWhole && staged.digest === digest ? staged : undefined;
+  /** Only the digest authenticates counters. Their origin proves nothing. */
+  #verifiedCopy(section: SectionId, { epoch, digest }: Handoff): SealedCounters | undefined {
+    const assembler = this.#assemblers.get(section);
+    return assembler?.epoch === epoch && assembler.isComplete && assembler.digest === digest ? assembler : undefined;
   }
 
-  /** Waits for the stream that is under way, or opens another one, for one section whose owner has released it. */
+  /** Fetches one released section, by waiting for the current stream or by opening another. */
   async #fetch(address: string, section: SectionId, { epoch }: Handoff, { attempt, leftMs }: { attempt: number; leftMs: number }): Promise<void> {
     const { clock } = this.#options;
     const limit = new AbortController();
     const cancel = clock.after(leftMs, () => limit.abort());
     try {
       const running = this.#pulling.get(address);
-      // It may go on for long with other sections: what counts is the end of this one.
-      const whole = new Promise<void>((resolve) => this.#awaited.set(section, resolve));
-      if (running !== undefined && attempt === 0) await Promise.race([running, whole, sleep(clock, leftMs, limit.signal)]);
+      // The stream may continue with other sections, so wait only for this section's trailer.
+      const completed = new Promise<void>((resolve) => this.#trailerWaiters.set(section, resolve));
+      if (running !== undefined && attempt === 0) await Promise.race([running, completed, sleep(clock, leftMs, limit.signal)]);
       else await this.#pullOnce(address, [{ section, epoch }], AbortSignal.any([limit.signal, this.#stopped.signal]));
     } finally {
       cancel();
-      this.#awaited.delete(section);
+      this.#trailerWaiters.delete(section);
     }
   }
 
@@ -146,32 +154,32 @@ export class HandoffIntake {
     this.#pulling.set(address, running);
   }
 
-  /** Batch after batch, until nothing more is to come from there; a batch that broke is tried again. */
+  /** Pulls all incoming sections of one owner in batches, and retries a failed batch. */
   async #pullAll(address: string): Promise<void> {
     const { clock, random } = this.#options;
     for (let attempt = 0; !this.#stopped.signal.aborted; ) {
-      const missing = (this.#coming.get(address) ?? []).filter(({ section, epoch }) => !this.#isSealed(section, epoch));
+      const missing = (this.#incoming.get(address) ?? []).filter(({ section, epoch }) => !this.#isComplete(section, epoch));
       if (missing.length === 0) return;
-      const isFine = await this.#pullOnce(address, missing.slice(0, SECTIONS_PER_PULL), this.#stopped.signal);
-      const isDone = isFine && missing.slice(0, SECTIONS_PER_PULL).every(({ section, epoch }) => this.#isSealed(section, epoch));
+      const succeeded = await this.#pullOnce(address, missing.slice(0, SECTIONS_PER_PULL), this.#stopped.signal);
+      const isDone = succeeded && missing.slice(0, SECTIONS_PER_PULL).every(({ section, epoch }) => this.#isComplete(section, epoch));
       attempt = isDone ? 0 : attempt + 1;
       if (!isDone) await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), this.#stopped.signal);
     }
   }
 
-  #isSealed(section: SectionId, epoch: Epoch): boolean {
-    const staged = this.#staged.get(section);
-    return staged?.epoch === epoch && staged.isWhole;
+  #isComplete(section: SectionId, epoch: Epoch): boolean {
+    const assembler = this.#assemblers.get(section);
+    return assembler?.epoch === epoch && assembler.isComplete;
   }
 
-  /** One stream. False when it broke; what came of it is kept. */
+  /** Pulls over one stream. Returns false if it fails, but keeps the pages received so far. */
   async #pullOnce(
     address: string,
     sections: readonly { readonly section: SectionId; readonly epoch: Epoch }[],
     signal: AbortSignal,
   ): Promise<boolean> {
     const wanted = sections.map(({ section, epoch }) => ({ section, epoch, has: this.#hashesOf(section, epoch) }));
-    const asked = new Map(sections.map(({ section, epoch }) => [section, epoch]));
+    const requested = new Map(sections.map(({ section, epoch }) => [section, epoch]));
     const limit = new AbortController();
     const cancel = this.#options.clock.after(PULL_LIMIT_MS, () => limit.abort());
     try {
@@ -180,10 +188,10 @@ export class HandoffIntake {
         wanted,
         {
           onPages: (pages) => {
-            for (const page of pages) this.#stage(page, asked.get(page.section));
+            for (const page of pages) this.#addPage(page, requested.get(page.section));
           },
           onSealed: (seals) => {
-            for (const seal of seals) this.#end(seal, asked.get(seal.section));
+            for (const seal of seals) this.#addTrailer(seal, requested.get(seal.section));
           },
         },
         AbortSignal.any([signal, limit.signal]),
@@ -191,69 +199,61 @@ export class HandoffIntake {
       return true;
     } catch (error) {
       if (!SeqError.is(error)) throw error;
-      if (!signal.aborted) this.#options.onBroken(address, error);
+      if (!signal.aborted) this.#options.onStreamError(address, error);
       return false;
     } finally {
       cancel();
     }
   }
 
-  /** Throws PROTOCOL for a page that was not asked for, or that the section cannot have: memory stays bounded. */
-  #stage(page: PulledPage, epoch: Epoch | undefined): void {
-    if (epoch === undefined) throw new SeqError('PROTOCOL', `a page of section ${page.section} came and was not asked for`);
-    this.#at(page.section, epoch, (stage) => stage.add(page));
+  /** Throws PROTOCOL for an unrequested or out-of-range page, which keeps memory bounded. */
+  #addPage(page: PulledPage, epoch: Epoch | undefined): void {
+    if (epoch === undefined) throw new SeqError('PROTOCOL', `received an unrequested page of section ${page.section}`);
+    this.#assemble(page.section, epoch, (assembler) => assembler.add(page));
   }
 
-  /** Throws PROTOCOL for an end that does not go with what came before it. */
-  #end(seal: PulledSeal, epoch: Epoch | undefined): void {
-    if (epoch === undefined) throw new SeqError('PROTOCOL', `the end of section ${seal.section} came and was not asked for`);
-    this.#at(seal.section, epoch, (stage) => stage.end(seal));
-    this.#awaited.get(seal.section)?.();
+  /** Throws PROTOCOL if the trailer does not match the pages before it. */
+  #addTrailer(seal: PulledTrailer, epoch: Epoch | undefined): void {
+    if (epoch === undefined) throw new SeqError('PROTOCOL', `received an unrequested trailer of section ${seal.section}`);
+    this.#assemble(seal.section, epoch, (assembler) => assembler.end(seal));
+    this.#trailerWaiters.get(seal.section)?.();
   }
 
-  /** What broke a rule is dropped: it begins anew. */
-  #at(section: SectionId, epoch: Epoch, act: (stage: Stage) => void): void {
-    const known = this.#staged.get(section);
-    const stage = known?.epoch === epoch ? known : new Stage({ section, epoch, uidCount: this.#options.uidCountOf(section) });
-    this.#staged.set(section, stage);
+  /** Applies `act` to the section's assembler. If `act` throws, the copy is dropped and starts again. */
+  #assemble(section: SectionId, epoch: Epoch, act: (assembler: CounterAssembler) => void): void {
+    const known = this.#assemblers.get(section);
+    const assembler = known?.epoch === epoch ? known : new CounterAssembler({ section, epoch, uidCount: this.#options.uidCountOf(section) });
+    this.#assemblers.set(section, assembler);
     try {
-      act(stage);
+      act(assembler);
     } catch (error) {
-      this.#staged.delete(section);
+      this.#assemblers.delete(section);
       throw error;
     }
   }
 
   #hashesOf(section: SectionId, epoch: Epoch): ReadonlyMap<number, Uint8Array> {
-    const staged = this.#staged.get(section);
-    return new Map(staged?.epoch === epoch ? [...staged.touchedPages()].map((page) => [page, staged.hashOf(page)]) : []);
+    const assembler = this.#assemblers.get(section);
+    return new Map(assembler?.epoch === epoch ? [...assembler.touchedPages()].map((page) => [page, assembler.hashOf(page)]) : []);
   }
 }
 
-/** The end of a section's counters, as somebody else says it. */
-export interface EndMark {
-  readonly epoch: Epoch;
-  readonly defaultSeq: Seq;
-  readonly trueMax: Seq;
-  readonly digest: string | undefined;
-}
-
-interface StagedPage extends CounterPage {
-  /** The largest distance from the default on it. */
-  readonly most: bigint;
+interface ReceivedPage extends CounterPage {
+  /** The largest distance from the default on this page. */
+  readonly distanceMax: bigint;
 }
 
 /**
- * The counters of one section and epoch as they come in from somebody else, an AllocSvr or a file: nothing of it is
- * believed. Pages replace each other until the end mark; with it the whole must have the digest that the mark says.
- * That this is the digest which the table has is for whoever installs it to check.
+ * Assembles and validates the counters of one (section, epoch) from another AllocSvr or a file. A page may be replaced
+ * until the trailer arrives, and the result must then match the trailer's digest. The caller must still compare that
+ * digest with the committed one.
  */
-export class Stage implements SealedCounters {
+export class CounterAssembler implements SealedCounters {
   readonly section: SectionId;
   readonly epoch: Epoch;
   readonly uidCount: number;
-  readonly #pages = new Map<number, StagedPage>();
-  #end: EndMark | undefined;
+  readonly #pages = new Map<number, ReceivedPage>();
+  #trailer: Trailer | undefined;
 
   constructor(options: { readonly section: SectionId; readonly epoch: Epoch; readonly uidCount: number }) {
     this.section = options.section;
@@ -261,45 +261,45 @@ export class Stage implements SealedCounters {
     this.uidCount = options.uidCount;
   }
 
-  /** The end mark came: nothing changes any more. */
-  get isWhole(): boolean {
-    return this.#end !== undefined;
+  /** Whether the trailer has arrived, after which the counters are immutable. */
+  get isComplete(): boolean {
+    return this.#trailer !== undefined;
   }
 
   get defaultSeq(): Seq {
-    return this.#ended.defaultSeq;
+    return this.#requiredTrailer.defaultSeq;
   }
 
   get trueMax(): Seq {
-    return this.#ended.trueMax;
+    return this.#requiredTrailer.trueMax;
   }
 
   get digest(): string | undefined {
-    return this.#ended.digest;
+    return this.#requiredTrailer.digest;
   }
 
-  /** A page, or a later state of one. Throws PROTOCOL. */
+  /** Adds or replaces a page. Throws PROTOCOL if it is invalid. */
   add({ page, bytes: given }: { readonly page: number; readonly bytes: Uint8Array }): void {
-    if (this.#end !== undefined) throw this.#protocol(`page ${page} after its end`);
+    if (this.#trailer !== undefined) throw this.#protocolError(`page ${page} after the trailer`);
     const slotCount = slotCountOf({ uidCount: this.uidCount, page });
-    if (slotCount === 0) throw this.#protocol(`page ${page} of ${Math.ceil(this.uidCount / SLOTS_PER_PAGE)}`);
-    const most = checkPage(given, slotCount);
-    // A copy of its own: what came may be a part of a much larger buffer.
+    if (slotCount === 0) throw this.#protocolError(`page ${page} of ${Math.ceil(this.uidCount / SLOTS_PER_PAGE)}`);
+    const distanceMax = checkPage(given, slotCount);
+    // Copy the bytes, which may be a view that keeps a much larger buffer alive.
     const bytes = Uint8Array.from(given);
-    this.#pages.set(page, { bytes, hash: hashPage(bytes), most });
+    this.#pages.set(page, { bytes, hash: hashPage(bytes), distanceMax });
   }
 
-  /** The end mark. Throws PROTOCOL unless it goes with the pages. */
-  end(mark: EndMark): void {
-    const { defaultSeq, trueMax, digest } = mark;
-    if (mark.epoch !== this.epoch) throw this.#protocol(`the end of epoch ${mark.epoch}`);
-    const most = [...this.#pages.values()].reduce((sum, page) => (page.most > sum ? page.most : sum), 0n);
-    if (defaultSeq + most > trueMax) throw this.#protocol(`a counter ${defaultSeq + most} above its true maximum ${trueMax}`);
+  /** Completes the counters. Throws PROTOCOL unless the trailer matches the pages. */
+  end(trailer: Trailer): void {
+    const { defaultSeq, trueMax, digest } = trailer;
+    if (trailer.epoch !== this.epoch) throw this.#protocolError(`the trailer of epoch ${trailer.epoch}`);
+    const distanceMax = [...this.#pages.values()].reduce((max, page) => (page.distanceMax > max ? page.distanceMax : max), 0n);
+    if (defaultSeq + distanceMax > trueMax) throw this.#protocolError(`a counter ${defaultSeq + distanceMax} above its true maximum ${trueMax}`);
     const pages = [...this.#pages].sort(([one], [other]) => one - other);
     const found =
       pages.length === 0 ? undefined : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) });
-    if (found !== digest) throw this.#protocol(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
-    this.#end = mark;
+    if (found !== digest) throw this.#protocolError(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
+    this.#trailer = trailer;
   }
 
   *touchedPages(): Generator<number> {
@@ -308,7 +308,7 @@ export class Stage implements SealedCounters {
 
   copyPage(page: number): CounterPage {
     const known = this.#pages.get(page);
-    assert(known !== undefined, 'only a page that came is copied');
+    assert(known !== undefined, 'only a received page is copied');
     return known;
   }
 
@@ -316,12 +316,12 @@ export class Stage implements SealedCounters {
     return this.copyPage(page).hash;
   }
 
-  get #ended(): EndMark {
-    assert(this.#end !== undefined, 'counters count only when they are whole');
-    return this.#end;
+  get #requiredTrailer(): Trailer {
+    assert(this.#trailer !== undefined, 'counters count only when they are completed');
+    return this.#trailer;
   }
 
-  #protocol(what: string): SeqError {
-    return new SeqError('PROTOCOL', `for section ${this.section} at epoch ${this.epoch} came ${what}`);
+  #protocolError(what: string): SeqError {
+    return new SeqError('PROTOCOL', `section ${this.section} at epoch ${this.epoch}: received ${what}`);
   }
 }

@@ -3,85 +3,85 @@ import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import type { SealedCounters } from '../counters/counters.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 
-/** A sealed owner serves its counters for so long after the next epoch began, in ms (DESIGN 3.2). */
+/** How long sealed counters stay available after the next epoch has begun. */
 const KEEP_MS = 1_000;
-/** One message carries about this much, in bytes. */
+/** Approximate size of one message. */
 const CHUNK_BYTES = 64 * 1024;
 
-/** What the successor asks for. */
+/** A successor's request for counters. */
 export interface Pull {
   readonly allocId: AllocId;
   readonly sections: readonly { readonly section: SectionId; readonly epoch: Epoch; readonly has: ReadonlyMap<number, Uint8Array> }[];
 }
 
-export interface Chunk {
+export interface CounterChunk {
   readonly pages: readonly { readonly section: SectionId; readonly page: number; readonly bytes: Uint8Array }[];
   readonly sealed: readonly SealedCounters[];
   readonly refused: readonly SectionId[];
 }
 
-/** Where the chunks of one pull go. */
+/** Receives the chunks of one pull. */
 export interface Sink {
   /** Resolves when there is room for more. */
-  write(chunk: Chunk): Promise<void>;
+  write(chunk: CounterChunk): Promise<void>;
   isCancelled(): boolean;
 }
 
 interface Kept {
   readonly sealed: SealedCounters;
   readonly isRestored: boolean;
-  /** Somebody has all of it. */
+  /** A successor has fetched the complete counters. */
   isFetched: boolean;
   /** The table has the section in a later epoch. */
   isClaimed: boolean;
 }
 
-export interface HandoffSourceOptions {
+interface HandoffSenderOptions {
   readonly clock: Clock;
-  /** The allocator of a section that this incarnation has, sealed ones included. */
+  /** Returns the allocator of an opened section, which may be sealed. */
   readonly allocatorOf: (section: SectionId) => SectionAllocator | undefined;
-  /** A planned move takes the section to this AllocSvr. */
+  /** Whether a planned move takes the section to `allocId`. */
   readonly isLeavingTo: (section: SectionId, allocId: AllocId) => boolean;
-  /** Seals all of them in this very turn, and begins to release them. */
+  /** Seals the allocators synchronously and starts to release them. */
   readonly seal: (allocators: readonly SectionAllocator[]) => void;
-  /** Something is not kept any more. */
-  readonly onForgotten: () => void;
+  /** Called after retained counters are dropped. */
+  readonly onDropped: () => void;
 }
 
 /**
- * The owner's side of a hand-off (DESIGN 3.2): counters are copied while they are still served; then, in one turn, all of one
- * pull are sealed, and what changed meanwhile follows with the digest. What is sealed is kept for a while, for a successor
- * whose stream broke, and so is what a former run of this AllocSvr left in its file.
+ * The owner's side of a handoff. It copies the counters while still serving them, seals all sections of the pull at
+ * once, and then sends the changed pages and the digest. It retains sealed counters for a while in case the successor's
+ * stream fails, and also offers the counters that a previous incarnation saved.
  */
-export class HandoffSource {
-  readonly #options: HandoffSourceOptions;
+export class HandoffSender {
+  readonly #options: HandoffSenderOptions;
   readonly #kept = new Map<SectionId, Kept>();
 
-  constructor(options: HandoffSourceOptions) {
+  constructor(options: HandoffSenderOptions) {
     this.#options = options;
   }
 
-  /** What this run sealed and nobody has fetched to its end: somebody may still come for it. */
+  /** Counters that this incarnation sealed and that no successor has completely fetched yet. */
   get unfetched(): SealedCounters[] {
-    return this.#keptOnes(({ isFetched, isRestored }) => !isFetched && !isRestored);
+    return this.#keptWhere(({ isFetched, isRestored }) => !isFetched && !isRestored);
   }
 
-  /** What must outlive this process: as long as nobody has the next epoch, whoever fetched it may be about to stop as well. */
+  /** Counters that must outlive this process. Until the next epoch begins, a successor that has them may stop too. */
   get unclaimed(): SealedCounters[] {
-    return this.#keptOnes(({ isFetched, isClaimed }) => !isFetched || !isClaimed);
+    return this.#keptWhere(({ isFetched, isClaimed }) => !isFetched || !isClaimed);
   }
 
-  /** What a former run left behind, and is still kept. */
+  /** Number of retained sections that a previous incarnation saved. */
   get restoredCount(): number {
     return [...this.#kept.values()].filter(({ isRestored }) => isRestored).length;
   }
 
-  /** What was sealed, or what a former run left behind: whoever opens the next epoch may have it, so it is kept until one has. */
+  /** Retains sealed or restored counters for the owner of the next epoch. */
   keep(sealed: SealedCounters, { isRestored = false } = {}): void {
     this.#kept.set(sealed.section, { sealed, isRestored, isFetched: false, isClaimed: false });
   }
 
-  /** The epochs of a newer table: once the next one has begun, its opener has KEEP_MS to fetch what it misses. */
+  /** Applies the epochs of a newer table. Once the next epoch has begun, its owner has KEEP_MS to finish fetching. */
   adopted(epochOf: (section: SectionId) => Epoch): void {
     for (const [section, kept] of this.#kept) {
       if (kept.isClaimed || epochOf(section) <= kept.sealed.epoch) continue;
@@ -89,19 +89,19 @@ export class HandoffSource {
       this.#options.clock.after(KEEP_MS, () => {
         if (this.#kept.get(section) !== kept) return;
         this.#kept.delete(section);
-        this.#options.onForgotten();
+        this.#options.onDropped();
       });
     }
   }
 
-  /** What this very AllocSvr may install by itself: it sealed it, or a former run of it did. */
+  /** Returns the retained counters of an epoch that this or a previous incarnation sealed. */
   take(section: SectionId, epoch: Epoch): SealedCounters | undefined {
     const sealed = this.#kept.get(section)?.sealed;
     return sealed?.epoch === epoch ? sealed : undefined;
   }
 
-  /** Only what has a digest can be handed over. */
-  #keptOnes(isWanted: (kept: Kept) => boolean): SealedCounters[] {
+  /** Skips counters without a digest, which cannot be handed off. */
+  #keptWhere(isWanted: (kept: Kept) => boolean): SealedCounters[] {
     const wanted = [...this.#kept.values()].filter(isWanted);
     return wanted.map(({ sealed }) => sealed).filter(({ digest }) => digest !== undefined);
   }
@@ -118,12 +118,12 @@ export class HandoffSource {
       else refused.push(section);
     }
     if (refused.length > 0) await sink.write({ pages: [], sealed: [], refused });
-    // Still served: what changes after it was sent is sent again below.
+    // The sections are still served, so pages that change after this copy are sent again below.
     for (const { allocator, sent } of live) await this.#sendPages(sink, allocator.section, allocator.counters, sent);
     if (sink.isCancelled() || live.length === 0) return;
-    // Checked again after the waits: the move may have been called off, or the section lost.
+    // Check again after the waits, because the move may have been cancelled or the section lost.
     const leaving = live.filter(({ allocator }) => allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId));
-    // One turn, no wait in it: after it nothing of these epochs leaves, and what is sent now is what the digest says.
+    // Seal with no await after the check. The counters are then final, so the pages sent next match the digest.
     this.#options.seal(leaving.map(({ allocator }) => allocator));
     for (const { allocator, sent } of leaving) await this.#send(sink, allocator.sealedCounters(), sent);
     const lost = live.filter((each) => !leaving.includes(each)).map(({ allocator }) => allocator.section);
@@ -137,7 +137,7 @@ export class HandoffSource {
     if (kept?.sealed === sealed && !sink.isCancelled()) kept.isFetched = true;
   }
 
-  /** Those whose content is not what was sent before; notes what it sends. Between two messages everybody else gets a turn. */
+  /** Sends the pages that differ from `sent` and records them there. Yields to the event loop between messages. */
   async #sendPages(
     sink: Sink,
     section: SectionId,

@@ -4,32 +4,31 @@ import { parseAllocId, toSectionId } from '../../model/ids.js';
 import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.js';
 import { HandoffServiceService, type PullRequest, type PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
-import type { Handlers } from '../../rpc/server/server.js';
-import type { Service } from '../../rpc/server/service.js';
+import type { Handlers, Service } from '../../rpc/server/service.js';
 import type { PullCounters } from './receiver.js';
-import type { Chunk, HandoffSource, Pull, Sink } from './sender.js';
+import type { CounterChunk, HandoffSender, Pull, Sink } from './sender.js';
 
-/** Sections in one pull, and hashes of pages in each: what more asks for is refused. */
+/** Limits on the sections and page hashes of one pull. A larger request is rejected. */
 const SECTIONS_MAX = 10_000;
 const HASHES_MAX = 100_000;
 
-/** The owner's side on the wire. */
-export function handoffService(source: () => HandoffSource, handlers: Handlers): Service {
+/** The gRPC service through which an owner sends counters. */
+export function handoffService(sender: () => HandoffSender, handlers: Handlers): Service {
   return {
     definition: HandoffServiceService,
     implementation: {
       pull: handlers.serverStream<PullRequest, PullResponse>((request, stream) => {
         const pull = pullFromWire(request);
-        // Whoever goes away in the middle is no news; without a listener it would end the process.
+        // A successor may disconnect at any time. Without a listener, that error would crash the process.
         stream.on('error', () => undefined);
         const sink: Sink = {
           isCancelled: () => stream.cancelled || stream.destroyed,
           write: async (chunk) => {
             if (stream.cancelled || stream.destroyed) return;
-            if (!stream.write(chunkToWire(chunk))) await roomIn(stream);
+            if (!stream.write(chunkToWire(chunk))) await untilWritable(stream);
           },
         };
-        source()
+        sender()
           .pull(pull, sink)
           .then(
             () => stream.end(),
@@ -40,8 +39,8 @@ export function handoffService(source: () => HandoffSource, handlers: Handlers):
   };
 }
 
-/** Resolves when the stream takes more, or nothing any more. Leaves no listener behind: a pull of many sections waits here for each of them. */
-async function roomIn(stream: EventEmitter): Promise<void> {
+/** Resolves when the stream drains or closes. Removes its listeners, because one pull may wait here many times. */
+async function untilWritable(stream: EventEmitter): Promise<void> {
   const waits = new AbortController();
   const { signal } = waits;
   try {
@@ -51,7 +50,7 @@ async function roomIn(stream: EventEmitter): Promise<void> {
   }
 }
 
-/** The successor's side on the wire; `allocId`, `incarnation`: who it is. */
+/** The gRPC client through which the successor `caller` pulls counters. */
 export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; readonly incarnation: string }): PullCounters {
   return (address, wanted, handlers, signal) =>
     new Promise((resolve, reject) => {
@@ -83,7 +82,7 @@ export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; 
           );
         } catch (error) {
           stream.cancel();
-          end(error instanceof SeqError ? error : new SeqError('PROTOCOL', `counters that cannot be read: ${String(error)}`, { cause: error }));
+          end(error instanceof SeqError ? error : new SeqError('PROTOCOL', `received undecodable counters: ${String(error)}`, { cause: error }));
         }
       });
       stream.on('error', (error) => end(channel.errorOf(error as Parameters<typeof channel.errorOf>[0])));
@@ -108,7 +107,7 @@ function pullFromWire({ allocId, sections }: PullRequest): Pull {
   };
 }
 
-function chunkToWire({ pages, sealed, refused }: Chunk): PullResponse {
+function chunkToWire({ pages, sealed, refused }: CounterChunk): PullResponse {
   return {
     pages: pages.map(({ section, page, bytes }) => ({ section, page, counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) })),
     sealed: sealed.map(({ section, epoch, defaultSeq, trueMax, digest }) => ({

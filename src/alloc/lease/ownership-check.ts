@@ -1,83 +1,90 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { Notices, type Observer } from '../../base/observer.js';
+import { EventThrottle, type Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import type { OwnedSection, StoreCall } from '../../store/client/client.js';
 import type { AllocEvent } from '../events.js';
-import type { Patience } from '../types.js';
+import type { WaitContext } from '../types.js';
 
-/** How many calls may wait for rounds; more are told to come back. */
+/** Maximum number of calls waiting for a round. Further calls are rejected with a retry hint. */
 export const STRICT_WAITERS_MAX = 10_000;
-/** What the turned-away are told to wait, in ms: a few rounds. */
+/** Retry hint when the queue is full: a few rounds. */
 const QUEUE_FULL_RETRY_AFTER_MS = 50;
-/** What the calls of a failed round are told to wait, in ms: about one attempt of the next. */
+/** Retry hint after a failed round: about one attempt of the next round. */
 const FAILED_RETRY_AFTER_MS = 100;
-/** No round goes on for longer than this, in ms: it outlasts an election, and calls that are more patient come back. */
+/** Maximum duration of a round. It outlasts an election; callers with a later deadline retry. */
 const ROUND_TIMEOUT_MAX_MS = 5_000;
 
-/** What a call rests on: one object for each (section, epoch), so that equal ones are the very same. */
-export type Claim = OwnedSection;
+/** Minimum interval between the confirmations of SelfFence, however many callers trigger them. */
+const FENCE_EVERY_MS = 1_000;
+const CONFIRM_TIMEOUT_MS = 1_000;
 
-export interface StrictRoundsOptions {
+/** A (section, epoch) to confirm. It is compared by identity, so each pair must have only one object. */
+export type SectionEpoch = OwnedSection;
+
+interface OwnershipConfirmerOptions {
   readonly clock: Clock;
   readonly observe: Observer<AllocEvent>;
-  /** Which of them are ours, by a quorum that was asked after this call began. At most RAISES_PER_REQUEST_MAX. */
+  /**
+   * Returns which sections are ours, according to a quorum read that starts after this call. Takes at most
+   * RAISES_PER_REQUEST_MAX sections.
+   */
   readonly confirm: (sections: readonly OwnedSection[], call: StoreCall) => Promise<readonly boolean[]>;
   readonly onError: (error: SeqError) => void;
-  /** Something that we hold for ours is not: our table is old. */
+  /** Called when the store denies one of our sections, which means that our table is stale. */
   readonly onDisowned: () => void;
 }
 
-interface Waiting {
-  readonly claims: readonly Claim[];
-  readonly patience: Patience;
-  confirmed(owned: ReadonlySet<Claim>): void;
+interface WaitingCall {
+  readonly claims: readonly SectionEpoch[];
+  readonly context: WaitContext;
+  confirmed(owned: ReadonlySet<SectionEpoch>): void;
   fail(error: SeqError): void;
 }
 
 /**
- * Confirms ownership for STRICT calls: one round at a time for all that wait. A call that comes while a round is on its way
- * waits for the NEXT one: the store may have answered the present one before that call began, and a call must not rest on
- * what was true before it (DESIGN 3.5).
+ * Confirms ownership for STRICT calls, with one round at a time for all waiting calls. A call that arrives during a
+ * round waits for the NEXT one, because the store may have answered the current round before the call began (allocation
+ * rule 29).
  */
-export class StrictRounds {
-  readonly #options: StrictRoundsOptions;
+export class OwnershipConfirmer {
+  readonly #options: OwnershipConfirmerOptions;
   readonly #clock: Clock;
   readonly #abort = new AbortController();
-  readonly #failures: Notices;
-  #queue = new Set<Waiting>();
-  /** Calls of failed rounds that were not told yet. */
+  readonly #failures: EventThrottle;
+  #queue = new Set<WaitingCall>();
+  /** Failed calls that no event has reported yet. */
   #failedCallCount = 0;
   #isScheduled = false;
   #isInFlight = false;
 
-  constructor(options: StrictRoundsOptions) {
+  constructor(options: OwnershipConfirmerOptions) {
     this.#options = options;
     this.#clock = options.clock;
-    this.#failures = new Notices(options);
+    this.#failures = new EventThrottle(options);
   }
 
   /**
-   * Resolves with those of `claims` (at most RAISES_PER_REQUEST_MAX) that are ours, by a round that begins after this call.
-   * Rejects, always definitely, with UNAVAILABLE when that round failed, TIMEOUT at the deadline of the call, and at once
-   * with RESOURCE_EXHAUSTED when STRICT_WAITERS_MAX wait already.
+   * Resolves with the `claims` (at most RAISES_PER_REQUEST_MAX) that a round starting after this call confirms. All
+   * errors are definite: UNAVAILABLE if the round fails, TIMEOUT at the call's deadline, and RESOURCE_EXHAUSTED
+   * immediately if STRICT_WAITERS_MAX calls are already waiting.
    */
-  confirm(claims: readonly Claim[], patience: Patience): Promise<ReadonlySet<Claim>> {
-    if (this.#abort.signal.aborted) return Promise.reject(unconfirmed('this AllocSvr stops'));
+  confirm(claims: readonly SectionEpoch[], context: WaitContext): Promise<ReadonlySet<SectionEpoch>> {
+    if (this.#abort.signal.aborted) return Promise.reject(unconfirmed('this AllocSvr is stopping'));
     if (this.#queue.size >= STRICT_WAITERS_MAX) {
-      const message = `${STRICT_WAITERS_MAX} calls wait for a confirmation already`;
+      const message = `${STRICT_WAITERS_MAX} calls are already waiting for a confirmation`;
       return Promise.reject(new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: QUEUE_FULL_RETRY_AFTER_MS }));
     }
     return new Promise((resolve, reject) => {
-      const leftMs = Math.max(0, patience.deadlineMs - this.#clock.nowMs());
+      const leftMs = Math.max(0, context.deadlineMs - this.#clock.nowMs());
       const cancel = this.#clock.after(leftMs, () => {
         this.#queue.delete(waiting);
         reject(new SeqError('TIMEOUT', 'ownership was not confirmed by the StoreSvrs in time', { definite: true }));
       });
-      const waiting: Waiting = {
+      const waiting: WaitingCall = {
         claims,
-        patience,
+        context,
         confirmed: (owned) => {
           cancel();
           resolve(owned);
@@ -96,10 +103,10 @@ export class StrictRounds {
     return { strictWaiters: this.#queue.size, strictRounds: Number(this.#isInFlight) };
   }
 
-  /** Nobody waits any more. */
+  /** Rejects all waiting calls. */
   stop(): void {
-    this.#abort.abort(new SeqError('CLOSED', 'the AllocSvr stops'));
-    for (const waiting of this.#queue) waiting.fail(unconfirmed('this AllocSvr stops'));
+    this.#abort.abort(new SeqError('CLOSED', 'the AllocSvr is stopping'));
+    for (const waiting of this.#queue) waiting.fail(unconfirmed('this AllocSvr is stopping'));
     this.#queue.clear();
   }
 
@@ -114,15 +121,15 @@ export class StrictRounds {
     });
   }
 
-  /** Calls in the order they came, as many as fit one request. Those taken no longer count as waiting for a round. */
-  #takeBatch(): { readonly calls: Waiting[]; readonly claims: ReadonlySet<Claim> } {
-    const calls: Waiting[] = [];
-    const claims = new Set<Claim>();
+  /** Dequeues as many calls as fit into one request, oldest first. */
+  #takeBatch(): { readonly calls: WaitingCall[]; readonly claims: ReadonlySet<SectionEpoch> } {
+    const calls: WaitingCall[] = [];
+    const claims = new Set<SectionEpoch>();
     for (const waiting of this.#queue) {
       if (calls.length > 0 && claims.size + waiting.claims.length > RAISES_PER_REQUEST_MAX) break;
       this.#queue.delete(waiting);
-      if (waiting.patience.isCancelled()) {
-        waiting.fail(new SeqError('ABORTED', 'the caller went away while it waited', { definite: true }));
+      if (waiting.context.isCancelled()) {
+        waiting.fail(new SeqError('ABORTED', 'the caller cancelled while the call was waiting', { definite: true }));
         continue;
       }
       calls.push(waiting);
@@ -131,29 +138,29 @@ export class StrictRounds {
     return { calls, claims };
   }
 
-  async #run({ calls, claims }: { readonly calls: readonly Waiting[]; readonly claims: ReadonlySet<Claim> }): Promise<void> {
+  async #run({ calls, claims }: { readonly calls: readonly WaitingCall[]; readonly claims: ReadonlySet<SectionEpoch> }): Promise<void> {
     const sentAtMs = this.#clock.nowMs();
-    const longestMs = calls.reduce((most, { patience }) => Math.max(most, patience.deadlineMs - sentAtMs), 1);
+    const longestMs = calls.reduce((largest, { context }) => Math.max(largest, context.deadlineMs - sentAtMs), 1);
     this.#isInFlight = true;
     try {
-      const asked = [...claims];
-      const answers = await this.#options.confirm(asked, { timeoutMs: Math.min(longestMs, ROUND_TIMEOUT_MAX_MS), signal: this.#abort.signal });
-      const owned = new Set(asked.filter((_, index) => answers[index] === true));
-      this.#failures.seriesEnded();
+      const requested = [...claims];
+      const answers = await this.#options.confirm(requested, { timeoutMs: Math.min(longestMs, ROUND_TIMEOUT_MAX_MS), signal: this.#abort.signal });
+      const owned = new Set(requested.filter((_, index) => answers[index] === true));
+      this.#failures.reset();
       this.#options.observe({
         type: 'ownershipConfirmed',
         callCount: calls.length,
-        sectionCount: asked.length,
+        sectionCount: requested.length,
         tookMs: this.#clock.nowMs() - sentAtMs,
       });
       for (const call of calls) call.confirmed(owned);
-      if (owned.size < asked.length) this.#options.onDisowned();
+      if (owned.size < requested.length) this.#options.onDisowned();
     } catch (error) {
       if (!SeqError.is(error)) throw error;
       for (const call of calls) call.fail(unconfirmed(error.message, error));
       if (this.#abort.signal.aborted) return;
       this.#failedCallCount += calls.length;
-      this.#failures.tell((leftOutCount) => {
+      this.#failures.emit((leftOutCount) => {
         this.#options.observe({ type: 'confirmationFailed', callCount: this.#failedCallCount, error, leftOutCount });
         this.#failedCallCount = 0;
       });
@@ -165,34 +172,30 @@ export class StrictRounds {
   }
 }
 
-/** Nothing was taken, so it is definite; the next round may succeed. */
+/** The error is definite because no number was taken. The next round may succeed. */
 function unconfirmed(why: string, cause?: SeqError): SeqError {
   const retryAfterMs = cause?.retryAfterMs ?? FAILED_RETRY_AFTER_MS;
   return new SeqError('UNAVAILABLE', `ownership was not confirmed by the StoreSvrs: ${why}`, { definite: true, retryAfterMs, cause });
 }
 
-/** However many callers claim to know better, ownership is confirmed no more than once in this time, in ms. */
-export const FENCE_EVERY_MS = 1_000;
-const CONFIRM_TIMEOUT_MS = 1_000;
-
-/** A section that we serve, as the fence sees it. */
+/** A served section whose ownership is in doubt. */
 export interface Suspect extends OwnedSection {
-  /** False: it is not served any more, so that there is nothing to fence. */
+  /** False once the section is no longer served, which leaves nothing to fence. */
   readonly isOpen: boolean;
 }
 
-export interface SelfFenceOptions<Served extends Suspect> {
+interface SelfFenceOptions<Served extends Suspect> {
   readonly clock: Clock;
   readonly confirm: (sections: readonly OwnedSection[], call: StoreCall) => Promise<readonly boolean[]>;
   readonly onError: (error: SeqError) => void;
-  /** The store says, definitely, that a section which we serve is not ours: this incarnation must not go on. */
+  /** Called when the store definitely denies a section that we serve. This incarnation must then end. */
   readonly onDisowned: (served: Served) => void;
 }
 
 /**
- * A caller that has seen a higher number than we handed out lies, or there is a second owner. Which of the two it is the
- * store says, once a second at most; a lying client must not take a section down, and an answer that does not come changes
- * nothing (DESIGN 3.5).
+ * Asks the store, at most once a second, about sections for which a caller reported a floor above the counter. Either
+ * the caller is wrong or a second owner exists. Only a definite denial has any effect, so that a lying client cannot
+ * take a section down (allocation rule 25).
  */
 export class SelfFence<Served extends Suspect> {
   readonly #options: SelfFenceOptions<Served>;
@@ -208,7 +211,7 @@ export class SelfFence<Served extends Suspect> {
     this.#clock = options.clock;
   }
 
-  /** Somebody claims to know better of this section. No more are kept than one confirmation holds; a real one is claimed again. */
+  /** Schedules a confirmation. Suspects beyond one request are dropped; a real conflict will be reported again. */
   suspect(served: Served): void {
     if (this.#suspects.size >= RAISES_PER_REQUEST_MAX || this.#abort.signal.aborted) return;
     this.#suspects.add(served);
@@ -225,7 +228,7 @@ export class SelfFence<Served extends Suspect> {
   }
 
   stop(): void {
-    this.#abort.abort(new SeqError('CLOSED', 'the AllocSvr stops'));
+    this.#abort.abort(new SeqError('CLOSED', 'the AllocSvr is stopping'));
     this.#cancel();
     this.#suspects.clear();
   }
@@ -238,7 +241,7 @@ export class SelfFence<Served extends Suspect> {
     if (suspects.length === 0) return;
     try {
       const owned = await this.#options.confirm(suspects, { timeoutMs: CONFIRM_TIMEOUT_MS, signal: this.#abort.signal });
-      // What was sealed or lost while the answer was on its way is nobody's concern any more.
+      // Ignore sections that were sealed or lost while the request was in flight.
       const disowned = suspects.find(({ isOpen }, index) => owned[index] === false && isOpen);
       if (disowned !== undefined && !this.#abort.signal.aborted) this.#options.onDisowned(disowned);
     } catch (error) {

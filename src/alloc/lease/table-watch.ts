@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import { Notices, type Observer } from '../../base/observer.js';
+import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { Assignment, WatchHandlers } from '../../store/client/client.js';
 import type { AllocEvent } from '../events.js';
@@ -8,28 +8,28 @@ import type { AllocEvent } from '../events.js';
 const REOPEN_BASE_MS = 50;
 const REOPEN_MAX_MS = 1_000;
 
-export interface WatchKeeperOptions {
+interface TableWatchOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly observe: Observer<AllocEvent>;
-  /** Opens one stream; the returned function ends it silently. */
+  /** Opens one stream. The returned function closes it without calling `onEnd`. */
   readonly open: (handlers: WatchHandlers) => () => void;
-  /** Takes a table in; may throw a SeqError, which ends the stream. A push never extends a lease. */
+  /** Adopts a pushed table, which never extends the lease. A thrown SeqError closes the stream. */
   readonly adopt: (assignment: Assignment) => void;
   readonly onError: (error: SeqError) => void;
 }
 
-/** Keeps one stream of new tables open, for speed only: whatever it misses comes with the next renewal. */
-export class WatchKeeper {
-  readonly #options: WatchKeeperOptions;
-  readonly #ends: Notices;
+/** Keeps a stream of table updates open. It only reduces latency: the next renewal delivers any missed table. */
+export class TableWatch {
+  readonly #options: TableWatchOptions;
+  readonly #ends: EventThrottle;
   #cancel: () => void = () => {};
   #failureCount = 0;
   #isStopped = false;
 
-  constructor(options: WatchKeeperOptions) {
+  constructor(options: TableWatchOptions) {
     this.#options = options;
-    this.#ends = new Notices({ clock: options.clock });
+    this.#ends = new EventThrottle({ clock: options.clock });
   }
 
   start(): void {
@@ -50,7 +50,7 @@ export class WatchKeeper {
     try {
       this.#options.adopt(assignment);
       this.#failureCount = 0;
-      this.#ends.seriesEnded();
+      this.#ends.reset();
     } catch (error) {
       if (!SeqError.is(error)) throw error;
       this.#cancel();
@@ -63,7 +63,7 @@ export class WatchKeeper {
     const { clock, random } = this.#options;
     const delayMs = backoffMs(random, { attempt: this.#failureCount++, baseMs: REOPEN_BASE_MS, maxMs: REOPEN_MAX_MS });
     this.#cancel = clock.after(delayMs, () => this.start());
-    this.#ends.tell((leftOutCount) => this.#options.observe({ type: 'watchEnded', error, leftOutCount }));
+    this.#ends.emit((leftOutCount) => this.#options.observe({ type: 'watchEnded', error, leftOutCount }));
     this.#options.onError(error);
   }
 }

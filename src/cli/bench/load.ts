@@ -1,42 +1,55 @@
-import type { StopSignal } from '../../base/cancellation.js';
+import type { CancelSignal } from '../../base/cancellation.js';
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { Histogram } from '../../base/histogram.js';
 import type { Random } from '../../base/random.js';
 import type { SeqClient, UidLike } from '../../client/client.js';
-import { Floors, type Monotony } from './order-checker.js';
+import { LowerBounds, type OrderChecker } from './order-checker.js';
 
-/** What a load makes. A call has a place while it is under way, so that what belongs to it can lie in arrays: nothing is allocated for it here. */
-export interface Calls<Answer> {
-  /** Begins a call. Rejects with a SeqError; anything else ends the load. */
-  begin(place: number): Promise<Answer>;
-  /** Looks at what came. Throws a SeqError when the call failed after all. */
-  came(place: number, answer: Answer): void;
+/** An open loop sleeps only if the next call is due later than this, because a timer can be this late. */
+const SLEEP_MIN_MS = 2;
+/** An open loop checks the stop signal at least this often. */
+const SLEEP_MAX_MS = 100;
+/** How long an open loop that fell behind may run past its duration. Remaining calls are skipped and counted. */
+export const GRACE_PERIOD_MS = 5_000;
+
+/**
+ * The calls that a benchmark makes. Each call in flight has a call index in [0, concurrency), so that its state can
+ * live in preallocated arrays.
+ */
+export interface Calls<Reply> {
+  /** Starts a call. A rejection with a SeqError counts as a failure; any other error aborts the benchmark. */
+  begin(callIndex: number): Promise<Reply>;
+  /** Checks the reply. Throws a SeqError if the call should count as failed. */
+  onReply(callIndex: number, reply: Reply): void;
 }
 
-export interface LoadOptions<Answer = unknown> {
+export interface LoadOptions<Reply = unknown> {
   readonly clock: Clock;
-  readonly calls: Calls<Answer>;
-  /** Calls a second. 0: a closed loop, in which each place makes its next call when its last one has ended. */
+  readonly calls: Calls<Reply>;
+  /** Calls per second. 0 selects a closed loop, in which each caller starts a call when its previous one ends. */
   readonly ratePerSecond: number;
-  /** Calls under way at most. What is due beyond it in an open loop waits for one to end, and its time counts all the same. */
-  readonly placeCount: number;
+  /** The maximum calls in flight. In an open loop further calls wait, and the wait counts towards their latency. */
+  readonly concurrency: number;
   readonly durationMs: number;
-  /** Ends it before its time. */
-  readonly stop: StopSignal;
+  /** Stops the load early. */
+  readonly stop: CancelSignal;
 }
 
-/** What a load came to. */
-export class LoadFigures {
-  /** Of calls that succeeded. In an open loop from the moment at which a call was due: a stall counts for all that it kept waiting. */
+/** The results of a load. */
+export class LoadStats {
+  /**
+   * The latency of successful calls. An open loop measures from when a call was due, so that a stall counts for every
+   * call that it delayed (no coordinated omission).
+   */
   readonly latency = new Histogram();
-  /** By code. */
+  /** Failure counts by error code. */
   readonly failures = new Map<string, number>();
-  /** Calls that were due while all places were taken: they were made late. */
+  /** Calls that started late because the concurrency limit was reached. */
   lateCount = 0;
-  /** Calls that were due and not made in time nor in the overtime after it. */
+  /** Calls that were due but had not started by the end of the grace period. */
   unmadeCount = 0;
-  /** From the beginning to the end of the last call, in ms. */
+  /** The time from the start of the load to the end of the last call. */
   tookMs = 0;
 
   get failedCount(): number {
@@ -49,248 +62,241 @@ export class LoadFigures {
     return this.tookMs === 0 ? 0 : this.latency.count / (this.tookMs / 1_000);
   }
 
-  /** Throws what is not a SeqError: a bug is no figure. */
+  /** Counts a failure. Rethrows anything but a SeqError, because that is a bug. */
   failed(error: unknown): void {
     if (!(error instanceof SeqError)) throw error;
     this.failures.set(error.code, (this.failures.get(error.code) ?? 0) + 1);
   }
 }
 
-/** Makes calls until the time is over, and waits for those under way. `figures` can be read at any time. */
-export async function runLoad<Answer>(options: LoadOptions<Answer>, figures: LoadFigures): Promise<void> {
+/** Makes calls for `durationMs`, then waits for the calls in flight. `stats` can be read at any time. */
+export async function runLoad<Reply>(options: LoadOptions<Reply>, stats: LoadStats): Promise<void> {
   const startMs = options.clock.nowMs();
-  await (options.ratePerSecond === 0 ? closedLoop(options, figures, startMs) : openLoop(options, figures, startMs));
-  figures.tookMs = options.clock.nowMs() - startMs;
+  await (options.ratePerSecond === 0 ? closedLoop(options, stats, startMs) : openLoop(options, stats, startMs));
+  stats.tookMs = options.clock.nowMs() - startMs;
 }
 
-async function closedLoop<Answer>(options: LoadOptions<Answer>, figures: LoadFigures, startMs: number): Promise<void> {
-  const { clock, calls, placeCount, durationMs, stop } = options;
+async function closedLoop<Reply>(options: LoadOptions<Reply>, stats: LoadStats, startMs: number): Promise<void> {
+  const { clock, calls, concurrency, durationMs, stop } = options;
   let hasBug = false;
-  const caller = async (place: number): Promise<void> => {
+  const caller = async (callIndex: number): Promise<void> => {
     for (let begunMs = clock.nowMs(); begunMs - startMs < durationMs && !stop.aborted && !hasBug; ) {
       let isDone = false;
       try {
-        calls.came(place, await calls.begin(place));
+        calls.onReply(callIndex, await calls.begin(callIndex));
         isDone = true;
       } catch (error) {
         hasBug ||= !SeqError.is(error);
-        figures.failed(error);
-        // What fails at once would keep the event loop from everything else, an interrupt included.
+        stats.failed(error);
+        // Yield, or calls that fail immediately would starve the event loop and block Ctrl-C.
         await new Promise<void>((resolve) => clock.defer(resolve));
       }
       const nowMs = clock.nowMs();
-      if (isDone) figures.latency.record(nowMs - begunMs);
-      figures.tookMs = nowMs - startMs;
+      if (isDone) stats.latency.record(nowMs - begunMs);
+      stats.tookMs = nowMs - startMs;
       begunMs = nowMs;
     }
   };
-  await Promise.all(Array.from({ length: placeCount }, (_, place) => caller(place)));
+  await Promise.all(Array.from({ length: concurrency }, (_, callIndex) => caller(callIndex)));
 }
 
-/** An open loop sleeps only when nothing is due for longer than this, in ms: a timer may be late by as much. */
-const SLEEP_MIN_MS = 2;
-/** It looks so often, in ms, whether it is to stop. */
-const SLEEP_MAX_MS = 100;
-/** So long after its time an open loop that fell behind goes on with what is due, in ms. The rest is not made, and counted. */
-export const OVERTIME_MAX_MS = 5_000;
-
-/** Calls that are due at a fixed rate, whatever became of those before. Resolves when all have ended. */
-export function openLoop<Answer>(options: LoadOptions<Answer>, figures: LoadFigures, startMs: number): Promise<void> {
-  return new Promise((resolve, reject) => new OpenLoop(options, figures, { startMs, resolve, reject }).turn());
+/** Starts calls at a fixed rate, whether or not earlier calls have ended. Resolves when all have ended. */
+function openLoop<Reply>(options: LoadOptions<Reply>, stats: LoadStats, startMs: number): Promise<void> {
+  return new Promise((resolve, reject) => new OpenLoop(options, stats, { startMs, resolve, reject }).poll());
 }
 
-interface Run {
+interface LoopContext {
   readonly startMs: number;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
 }
 
-/** Every turn of the event loop makes the calls that have become due; no call has a timer, a closure or an object of its own. */
-class OpenLoop<Answer> {
-  readonly #options: LoadOptions<Answer>;
-  readonly #figures: LoadFigures;
-  readonly #run: Run;
+/** Starts the due calls on each turn of the event loop, without a timer, closure or object per call. */
+class OpenLoop<Reply> {
+  readonly #options: LoadOptions<Reply>;
+  readonly #stats: LoadStats;
+  readonly #context: LoopContext;
   readonly #perMs: number;
-  /** When the call of a place was due. */
+  /** When each call in flight was due, by call index. */
   readonly #dueMs: Float64Array;
-  /** Places that no call has, the first `#freeCount`. */
+  /** A stack of free call indexes with `#freeCount` entries. */
   readonly #free: Uint32Array;
   #freeCount: number;
-  /** What is done with the outcome of a place's call: made on its first, for all of them. */
-  readonly #onCame: ((answer: Answer) => void)[] = [];
+  /** Promise handlers by call index, created on first use and then reused. */
+  readonly #onReply: ((reply: Reply) => void)[] = [];
   readonly #onFailed: ((error: unknown) => void)[] = [];
-  /** Calls to be made in all; it shrinks when the load ends early. */
+  /** The total number of calls to make. It is reduced if the load stops early. */
   #count: number;
-  #made = 0;
-  #ended = 0;
-  /** Up to which call it is known whether it is late. */
+  #startedCount = 0;
+  #endedCount = 0;
+  /** Calls before this one have already been checked for lateness. */
   #lateUpTo = 0;
 
-  constructor(options: LoadOptions<Answer>, figures: LoadFigures, run: Run) {
-    const { ratePerSecond, durationMs, placeCount } = options;
+  constructor(options: LoadOptions<Reply>, stats: LoadStats, context: LoopContext) {
+    const { ratePerSecond, durationMs, concurrency } = options;
     this.#options = options;
-    this.#figures = figures;
-    this.#run = run;
+    this.#stats = stats;
+    this.#context = context;
     this.#perMs = ratePerSecond / 1_000;
     this.#count = Math.max(1, Math.round(durationMs * this.#perMs));
-    this.#dueMs = new Float64Array(placeCount);
-    this.#free = Uint32Array.from({ length: placeCount }, (_, at) => placeCount - 1 - at);
-    this.#freeCount = placeCount;
+    this.#dueMs = new Float64Array(concurrency);
+    this.#free = Uint32Array.from({ length: concurrency }, (_, at) => concurrency - 1 - at);
+    this.#freeCount = concurrency;
   }
 
-  readonly turn = (): void => {
+  readonly poll = (): void => {
     const { clock, durationMs, stop } = this.#options;
     const nowMs = clock.nowMs();
-    const sinceMs = nowMs - this.#run.startMs;
-    const due = Math.min(this.#count, Math.floor(sinceMs * this.#perMs) + 1);
-    if (stop.aborted) this.#count = this.#made;
-    while (this.#made < Math.min(due, this.#count) && this.#freeCount > 0) this.#make();
-    if (this.#made < this.#count) this.#noteLate(due);
-    if (this.#made < this.#count && sinceMs > durationMs + OVERTIME_MAX_MS) {
-      this.#figures.unmadeCount = this.#count - this.#made;
-      this.#count = this.#made;
+    const elapsedMs = nowMs - this.#context.startMs;
+    const due = Math.min(this.#count, Math.floor(elapsedMs * this.#perMs) + 1);
+    if (stop.aborted) this.#count = this.#startedCount;
+    while (this.#startedCount < Math.min(due, this.#count) && this.#freeCount > 0) this.#startCall();
+    if (this.#startedCount < this.#count) this.#countLate(due);
+    if (this.#startedCount < this.#count && elapsedMs > durationMs + GRACE_PERIOD_MS) {
+      this.#stats.unmadeCount = this.#count - this.#startedCount;
+      this.#count = this.#startedCount;
     }
-    if (this.#made === this.#count) return this.#endIfOver();
-    const restMs = this.#run.startMs + this.#made / this.#perMs - nowMs;
-    if (restMs > SLEEP_MIN_MS) clock.after(Math.min(restMs - SLEEP_MIN_MS / 2, SLEEP_MAX_MS), this.turn);
-    else clock.defer(this.turn);
+    if (this.#startedCount === this.#count) return this.#resolveIfDone();
+    const idleMs = this.#context.startMs + this.#startedCount / this.#perMs - nowMs;
+    if (idleMs > SLEEP_MIN_MS) clock.after(Math.min(idleMs - SLEEP_MIN_MS / 2, SLEEP_MAX_MS), this.poll);
+    else clock.defer(this.poll);
   };
 
-  #make(): void {
+  #startCall(): void {
     this.#freeCount -= 1;
-    const place = this.#free[this.#freeCount] ?? 0;
-    this.#dueMs[place] = this.#run.startMs + this.#made / this.#perMs;
-    this.#made += 1;
-    const onCame = (this.#onCame[place] ??= (answer) => this.#came(place, answer));
-    const onFailed = (this.#onFailed[place] ??= (error) => this.#failed(place, error));
-    this.#options.calls.begin(place).then(onCame, onFailed);
+    const callIndex = this.#free[this.#freeCount] ?? 0;
+    this.#dueMs[callIndex] = this.#context.startMs + this.#startedCount / this.#perMs;
+    this.#startedCount += 1;
+    const onReply = (this.#onReply[callIndex] ??= (reply) => this.#replied(callIndex, reply));
+    const onFailed = (this.#onFailed[callIndex] ??= (error) => this.#failed(callIndex, error));
+    this.#options.calls.begin(callIndex).then(onReply, onFailed);
   }
 
-  #came(place: number, answer: Answer): void {
+  #replied(callIndex: number, reply: Reply): void {
     try {
-      this.#options.calls.came(place, answer);
+      this.#options.calls.onReply(callIndex, reply);
     } catch (error) {
-      return this.#failed(place, error);
+      return this.#failed(callIndex, error);
     }
     const nowMs = this.#options.clock.nowMs();
-    this.#figures.latency.record(nowMs - (this.#dueMs[place] ?? nowMs));
-    this.#end(place, nowMs);
+    this.#stats.latency.record(nowMs - (this.#dueMs[callIndex] ?? nowMs));
+    this.#end(callIndex, nowMs);
   }
 
-  #failed(place: number, error: unknown): void {
+  #failed(callIndex: number, error: unknown): void {
     try {
-      this.#figures.failed(error);
+      this.#stats.failed(error);
     } catch (bug) {
-      this.#count = this.#made;
-      return this.#run.reject(bug);
+      this.#count = this.#startedCount;
+      return this.#context.reject(bug);
     }
-    this.#end(place, this.#options.clock.nowMs());
+    this.#end(callIndex, this.#options.clock.nowMs());
   }
 
-  #end(place: number, nowMs: number): void {
-    this.#figures.tookMs = nowMs - this.#run.startMs;
-    this.#free[this.#freeCount] = place;
+  #end(callIndex: number, nowMs: number): void {
+    this.#stats.tookMs = nowMs - this.#context.startMs;
+    this.#free[this.#freeCount] = callIndex;
     this.#freeCount += 1;
-    this.#ended += 1;
-    this.#endIfOver();
+    this.#endedCount += 1;
+    this.#resolveIfDone();
   }
 
-  #endIfOver(): void {
-    if (this.#ended === this.#count) this.#run.resolve();
+  #resolveIfDone(): void {
+    if (this.#endedCount === this.#count) this.#context.resolve();
   }
 
-  #noteLate(due: number): void {
-    const from = Math.max(this.#made, this.#lateUpTo);
+  #countLate(due: number): void {
+    const from = Math.max(this.#startedCount, this.#lateUpTo);
     if (due <= from) return;
-    this.#figures.lateCount += due - from;
+    this.#stats.lateCount += due - from;
     this.#lateUpTo = due;
   }
 }
 
-/** What a load needs of a client. */
+/** The client methods that a benchmark uses. */
 export type BenchClient = Pick<SeqClient, 'next' | 'nextMany'>;
 
 export interface BenchCallsOptions {
   readonly client: BenchClient;
   readonly firstUid: bigint;
   readonly uidCount: number;
-  readonly monotony: Monotony;
+  readonly orderChecker: OrderChecker;
   readonly random: Random;
-  /** Calls that can be under way. */
-  readonly placeCount: number;
+  /** The maximum calls in flight. */
+  readonly concurrency: number;
 }
 
-/** A number for one uid, drawn anew for each call. What belongs to a call lies in arrays, by its place. */
+/** Calls `next` with a random uid each time. */
 export class NextCalls implements Calls<bigint> {
   readonly #options: BenchCallsOptions;
   readonly #uidAt: (index: number) => UidLike;
-  readonly #indexes: Uint32Array;
-  readonly #floors: Floors;
+  readonly #uidIndexes: Uint32Array;
+  readonly #lowerBounds: LowerBounds;
 
   constructor(options: BenchCallsOptions) {
     this.#options = options;
     this.#uidAt = uidsFrom(options);
-    this.#indexes = new Uint32Array(options.placeCount);
-    this.#floors = new Floors(options.placeCount);
+    this.#uidIndexes = new Uint32Array(options.concurrency);
+    this.#lowerBounds = new LowerBounds(options.concurrency);
   }
 
-  begin(place: number): Promise<bigint> {
-    const { client, uidCount, monotony, random } = this.#options;
+  begin(callIndex: number): Promise<bigint> {
+    const { client, uidCount, orderChecker, random } = this.#options;
     const index = random.below(uidCount);
-    this.#indexes[place] = index;
-    monotony.begin(index, this.#floors, place);
+    this.#uidIndexes[callIndex] = index;
+    orderChecker.begin(index, this.#lowerBounds, callIndex);
     return client.next(this.#uidAt(index));
   }
 
-  came(place: number, seq: bigint): void {
-    this.#options.monotony.saw(this.#indexes[place] ?? 0, seq, this.#floors, place);
+  onReply(callIndex: number, seq: bigint): void {
+    this.#options.orderChecker.record(this.#uidIndexes[callIndex] ?? 0, seq, this.#lowerBounds, callIndex);
   }
 }
 
 type Items = Awaited<ReturnType<BenchClient['nextMany']>>;
 
-/** A number for each of `many` uids in one call. A call in which some uid failed counts as failed, with the first one's error. */
+/** Calls `nextMany` with `batchSize` random uids. If any uid fails, the call fails with the first error. */
 export class NextManyCalls implements Calls<Items> {
   readonly #options: BenchCallsOptions;
-  readonly #many: number;
+  readonly #batchSize: number;
   readonly #uidAt: (index: number) => UidLike;
-  /** `many` for each place. */
-  readonly #indexes: Uint32Array;
-  readonly #floors: Floors;
+  /** `batchSize` uid indexes per call index. */
+  readonly #uidIndexes: Uint32Array;
+  readonly #lowerBounds: LowerBounds;
 
-  constructor(options: BenchCallsOptions, many: number) {
+  constructor(options: BenchCallsOptions, batchSize: number) {
     this.#options = options;
-    this.#many = many;
+    this.#batchSize = batchSize;
     this.#uidAt = uidsFrom(options);
-    this.#indexes = new Uint32Array(options.placeCount * many);
-    this.#floors = new Floors(options.placeCount * many);
+    this.#uidIndexes = new Uint32Array(options.concurrency * batchSize);
+    this.#lowerBounds = new LowerBounds(options.concurrency * batchSize);
   }
 
-  begin(place: number): Promise<Items> {
-    const { client, uidCount, monotony, random } = this.#options;
+  begin(callIndex: number): Promise<Items> {
+    const { client, uidCount, orderChecker, random } = this.#options;
     const uids: UidLike[] = [];
-    for (let at = place * this.#many; uids.length < this.#many; at++) {
+    for (let at = callIndex * this.#batchSize; uids.length < this.#batchSize; at++) {
       const index = random.below(uidCount);
-      this.#indexes[at] = index;
-      monotony.begin(index, this.#floors, at);
+      this.#uidIndexes[at] = index;
+      orderChecker.begin(index, this.#lowerBounds, at);
       uids.push(this.#uidAt(index));
     }
     return client.nextMany(uids);
   }
 
-  came(place: number, items: Items): void {
+  onReply(callIndex: number, items: Items): void {
     let failure: SeqError | undefined;
     for (let item = 0; item < items.length; item++) {
       const seq = items[item];
-      const at = place * this.#many + item;
-      if (typeof seq === 'bigint') this.#options.monotony.saw(this.#indexes[at] ?? 0, seq, this.#floors, at);
+      const at = callIndex * this.#batchSize + item;
+      if (typeof seq === 'bigint') this.#options.orderChecker.record(this.#uidIndexes[at] ?? 0, seq, this.#lowerBounds, at);
       else failure ??= seq;
     }
     if (failure !== undefined) throw failure;
   }
 }
 
-/** Numbers where they are exact: a bigint costs an object. */
+/** Maps an index to a uid. Uses numbers where they are exact, because each bigint is a heap allocation. */
 function uidsFrom({ firstUid, uidCount }: BenchCallsOptions): (index: number) => UidLike {
   if (firstUid + BigInt(uidCount) > BigInt(Number.MAX_SAFE_INTEGER)) return (index) => firstUid + BigInt(index);
   const first = Number(firstUid);

@@ -1,34 +1,25 @@
-import { bigOf, highOf, isAbove, lowOf } from '../../base/uint64.js';
+import { toBigInt, highOf, isAbove, lowOf } from '../../base/uint64.js';
 
-/** How many violations are named; all are counted. */
-const NAMED_MAX = 10;
+/** How many violations are kept as examples. All violations are counted. */
+const EXAMPLES_MAX = 10;
 
-/** A number that was not above one whose call had returned before its own call began, or that came twice. */
-export interface Backwards {
+/** A duplicate number, or one that does not exceed a number returned before its call began. */
+export interface OrderViolation {
   readonly uid: bigint;
   readonly seq: bigint;
-  /** What it should have been above. */
+  /** The number that `seq` should have exceeded. */
   readonly after: bigint;
 }
 
-/** What numbers must be above, kept by place while their calls are under way: low and high half, one after the other. */
-export class Floors {
-  readonly halves: Uint32Array;
-
-  constructor(placeCount: number) {
-    this.halves = new Uint32Array(placeCount * 2);
-  }
-}
-
 /**
- * Whether the numbers of each uid only grow, looked at while they come: a number must be above the highest whose call had returned before
- * its own call began, and it must not be that of another call. 8 bytes for each of `uidCount` uids from `firstUid`, no object for a call.
+ * Checks, as replies arrive, that the numbers of each uid only grow. A number must exceed the highest one returned
+ * before its call began, and must not be a duplicate. The checker uses 8 bytes per uid and allocates nothing per call.
  */
-export class Monotony {
+export class OrderChecker {
   readonly #firstUid: bigint;
-  /** Of each uid the highest number that came, in halves. */
+  /** The highest number received for each uid, as (low, high) pairs of 32 bits. */
   readonly #highest: Uint32Array;
-  readonly named: Backwards[] = [];
+  readonly examples: OrderViolation[] = [];
   violationCount = 0;
 
   constructor({ firstUid, uidCount }: { readonly firstUid: bigint; readonly uidCount: number }) {
@@ -36,20 +27,20 @@ export class Monotony {
     this.#highest = new Uint32Array(uidCount * 2);
   }
 
-  /** To be called when a call begins: keeps what its number must be above. `index`: of the uid, from `firstUid`. */
-  begin(index: number, { halves }: Floors, place: number): void {
-    halves[place * 2] = this.#highest[index * 2] ?? 0;
-    halves[place * 2 + 1] = this.#highest[index * 2 + 1] ?? 0;
+  /** Stores the lower bound of a call that is starting. `index` is the uid's offset from `firstUid`. */
+  begin(index: number, { parts }: LowerBounds, callIndex: number): void {
+    parts[callIndex * 2] = this.#highest[index * 2] ?? 0;
+    parts[callIndex * 2 + 1] = this.#highest[index * 2 + 1] ?? 0;
   }
 
-  /** The number of that call. */
-  saw(index: number, seq: bigint, { halves }: Floors, place: number): void {
+  /** Checks and records the number that a call returned. */
+  record(index: number, seq: bigint, { parts }: LowerBounds, callIndex: number): void {
     const [low, high] = [lowOf(seq), highOf(seq)];
-    const [floorLow, floorHigh] = [halves[place * 2] ?? 0, halves[place * 2 + 1] ?? 0];
+    const [boundLow, boundHigh] = [parts[callIndex * 2] ?? 0, parts[callIndex * 2 + 1] ?? 0];
     const [highestLow, highestHigh] = [this.#highest[index * 2] ?? 0, this.#highest[index * 2 + 1] ?? 0];
-    // Calls that overlap may come in any order; one number for two of them is wrong in every order.
-    const isTwice = low === highestLow && high === highestHigh && (low !== 0 || high !== 0);
-    if (isTwice || !isAbove(low, high, floorLow, floorHigh)) return this.#violated(index, seq, isTwice ? seq : bigOf(floorLow, floorHigh));
+    // Concurrent calls may return in any order, but must never return the same number.
+    const isDuplicate = low === highestLow && high === highestHigh && (low !== 0 || high !== 0);
+    if (isDuplicate || !isAbove(low, high, boundLow, boundHigh)) return this.#violated(index, seq, isDuplicate ? seq : toBigInt(boundLow, boundHigh));
     if (!isAbove(low, high, highestLow, highestHigh)) return;
     this.#highest[index * 2] = low;
     this.#highest[index * 2 + 1] = high;
@@ -57,6 +48,15 @@ export class Monotony {
 
   #violated(index: number, seq: bigint, after: bigint): void {
     this.violationCount += 1;
-    if (this.named.length < NAMED_MAX) this.named.push({ uid: this.#firstUid + BigInt(index), seq, after });
+    if (this.examples.length < EXAMPLES_MAX) this.examples.push({ uid: this.#firstUid + BigInt(index), seq, after });
+  }
+}
+
+/** The number that each call in flight must exceed, stored by call index as (low, high) pairs of 32 bits. */
+export class LowerBounds {
+  readonly parts: Uint32Array;
+
+  constructor(capacity: number) {
+    this.parts = new Uint32Array(capacity * 2);
   }
 }

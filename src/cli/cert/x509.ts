@@ -1,4 +1,4 @@
-// Before the library, which asks for it when it is loaded.
+// Must be imported BEFORE @peculiar/x509, which needs it at load time.
 import 'reflect-metadata';
 import { KeyObject, webcrypto, X509Certificate as NodeCertificate } from 'node:crypto';
 import { isIP } from 'node:net';
@@ -15,38 +15,38 @@ export interface KeyedCertificate {
   readonly key: string;
 }
 
-/** From when to when it counts, ms since 1970. */
+/** The validity period of a certificate, in ms since 1970. */
 export interface Validity {
   readonly fromMs: number;
   readonly toMs: number;
 }
 
 export interface LeafRequest {
-  /** The one to sign with: a root, or what a root has signed to sign others, with those between the two behind it. */
+  /** The issuer: a root CA, or an intermediate CA followed by its chain. */
   readonly ca: KeyedCertificate;
   readonly principal: Principal;
-  /** The hosts under which others dial it: names and addresses. A client needs none. */
+  /** The DNS names and IP addresses at which the node is dialled. A client needs none. */
   readonly hosts: readonly string[];
-  /** A node serves and dials; a client only dials, so that its certificate can never pass for a server's. */
+  /** Nodes get serverAuth and clientAuth. Clients get only clientAuth, so that they cannot impersonate a server. */
   readonly isServer: boolean;
   readonly validity: Validity;
   readonly random: Random;
 }
 
 const P256 = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
-/** How a key signs, by what OpenSSL calls its curve. */
+/** Signing algorithms by OpenSSL curve name. */
 const CURVES: Readonly<Record<string, typeof P256>> = {
   prime256v1: P256,
   secp384r1: { name: 'ECDSA', namedCurve: 'P-384', hash: 'SHA-384' },
   secp521r1: { name: 'ECDSA', namedCurve: 'P-521', hash: 'SHA-512' },
 };
 
-/** A root of its own making, P-256, that signs leaves and no other roots. */
+/** Creates a self-signed P-256 root CA that can sign leaf certificates but no intermediate CAs. */
 export async function makeCa(options: { readonly name: string; readonly validity: Validity; readonly random: Random }): Promise<KeyedCertificate> {
   const keys = await makeKeys();
   const name = new x509.Name([{ CN: [{ utf8String: options.name }] }]);
   const certificate = await x509.X509CertificateGenerator.create({
-    ...commonOf(options),
+    ...serialAndValidity(options),
     subject: name,
     issuer: name,
     publicKey: keys.publicKey,
@@ -58,16 +58,19 @@ export async function makeCa(options: { readonly name: string; readonly validity
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   });
-  return { cert: pemOf(certificate), key: textOf(keys.privateKey) };
+  return { cert: pemOf(certificate), key: keyPemOf(keys.privateKey) };
 }
 
-/** With the certificates between it and its root. Throws INVALID_ARGUMENT when `ca` may not sign or is not with its key, or a host is none. */
+/**
+ * Issues a leaf certificate, followed by any intermediates. Throws INVALID_ARGUMENT if `ca` is not a CA or does not
+ * match its key, or if a host is invalid.
+ */
 export async function makeLeaf({ ca, principal, hosts, isServer, validity, random }: LeafRequest): Promise<KeyedCertificate> {
   const signer = await readCa(ca);
   const keys = await makeKeys();
-  const names = [...hosts.map(hostName), { type: 'url' as const, value: uriOf(principal) }];
+  const names = [...hosts.map(altNameOf), { type: 'url' as const, value: uriOf(principal) }];
   const certificate = await x509.X509CertificateGenerator.create({
-    ...commonOf({ validity, random }),
+    ...serialAndValidity({ validity, random }),
     subject: new x509.Name([{ CN: [{ utf8String: principal.name }] }]),
     issuer: signer.name,
     publicKey: keys.publicKey,
@@ -79,15 +82,15 @@ export async function makeLeaf({ ca, principal, hosts, isServer, validity, rando
       new x509.ExtendedKeyUsageExtension([...(isServer ? [x509.ExtendedKeyUsage.serverAuth] : []), x509.ExtendedKeyUsage.clientAuth]),
       new x509.SubjectAlternativeNameExtension(names),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
-      // Word for word as the signer has it: another one, and nobody finds the way to it.
+      // Copy the issuer's key identifier exactly, or verifiers cannot build the chain.
       ...(signer.keyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(signer.keyId)]),
     ],
   });
-  return { cert: pemOf(certificate) + signer.between, key: textOf(keys.privateKey) };
+  return { cert: pemOf(certificate) + signer.intermediates, key: keyPemOf(keys.privateKey) };
 }
 
-function commonOf({ validity, random }: { readonly validity: Validity; readonly random: Random }) {
-  // 1 in front: never 0, never negative, and drawn from 2^120.
+function serialAndValidity({ validity, random }: { readonly validity: Validity; readonly random: Random }) {
+  // The serial number has 120 random bits. The leading 01 keeps it positive.
   return { serialNumber: `01${random.id128().slice(2)}`, notBefore: dateOf(validity.fromMs), notAfter: dateOf(validity.toMs) };
 }
 
@@ -95,28 +98,28 @@ interface Signer {
   readonly name: x509.Name;
   readonly key: webcrypto.CryptoKey;
   readonly algorithm: { readonly name: string; readonly hash?: string };
-  /** Hexadecimal. Undefined: its certificate has none. */
+  /** The subject key identifier in hex, or `undefined` if the certificate has none. */
   readonly keyId: string | undefined;
-  /** What others need to find the way from it to its root, PEM: '' when it is the root. */
-  readonly between: string;
+  /** The chain from the signer up to but excluding the root, as PEM. '' if the signer is the root. */
+  readonly intermediates: string;
 }
 
 async function readCa({ cert, key }: KeyedCertificate): Promise<Signer> {
   const { certificates, problems } = readCertificates(cert);
-  const [own] = certificates;
-  if (own === undefined || problems.length > 0) throw invalid(`the root's certificate must be PEM: ${problems.join('; ')}`);
+  const [issuer] = certificates;
+  if (issuer === undefined || problems.length > 0) throw invalid(`the root's certificate must be PEM: ${problems.join('; ')}`);
   const found = readPrivateKeys(key);
   if ('problem' in found) throw invalid(`the root's key must be PEM: ${found.problem}`);
   const [{ key: signer }] = found.keys;
-  if (!own.certificate.ca) throw invalid('the certificate to sign with must be a root, and is none');
-  if (!own.certificate.checkPrivateKey(signer)) throw invalid("the root's certificate and key do not belong together");
-  const parsed = new x509.X509Certificate(own.certificate.raw);
-  const between = certificates.filter(({ certificate }) => !isRoot(certificate));
+  if (!issuer.certificate.ca) throw invalid('the certificate to sign with must be a root or intermediate CA');
+  if (!issuer.certificate.checkPrivateKey(signer)) throw invalid("the root's certificate and key do not belong together");
+  const parsed = new x509.X509Certificate(issuer.certificate.raw);
+  const intermediates = certificates.filter(({ certificate }) => !isRoot(certificate));
   return {
     name: parsed.subjectName,
     ...(await signingKeyOf(signer)),
     keyId: parsed.getExtension(x509.SubjectKeyIdentifierExtension)?.keyId,
-    between: between.map(({ text }) => text).join(''),
+    intermediates: intermediates.map(({ text }) => text).join(''),
   };
 }
 
@@ -137,14 +140,14 @@ function pemOf(certificate: x509.X509Certificate): string {
   return new NodeCertificate(Buffer.from(certificate.rawData)).toString();
 }
 
-function textOf(key: webcrypto.CryptoKey): string {
+function keyPemOf(key: webcrypto.CryptoKey): string {
   return KeyObject.from(key).export({ type: 'pkcs8', format: 'pem' }).toString();
 }
 
-/** An entry of subjectAltName. Throws INVALID_ARGUMENT. */
-function hostName(host: string): { readonly type: 'ip' | 'dns'; readonly value: string } {
+/** Returns the subjectAltName entry for a host. Throws INVALID_ARGUMENT if the host is invalid. */
+function altNameOf(host: string): { readonly type: 'ip' | 'dns'; readonly value: string } {
   if (isIP(host) === 4) return { type: 'ip', value: host };
-  // A URL has the groups of an IPv6 address in hexadecimal, also where it was written with an IPv4 address at its end.
+  // URL normalises an IPv6 address to hex groups, even if it ends in dotted IPv4 notation.
   if (isIP(host) === 6) return { type: 'ip', value: new URL(`http://[${host}]`).hostname.slice(1, -1) };
   if (!/^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$/.test(host)) throw invalid(`a host must be a name or an address, got '${host}'`);
   return { type: 'dns', value: host };

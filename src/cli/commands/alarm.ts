@@ -1,67 +1,63 @@
-import type { Argv } from 'yargs';
 import { isoTime, systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { type AlarmKind, parseAlarmKind } from '../../model/alarms.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { AdminServiceService as Admin, type Alarm, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { quietGrpc } from '../../rpc/server/server.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection } from '../connection.js';
-import { wireOf } from '../dial.js';
-import { inspectCluster, knock, type NodeAnswer, requireTold } from '../inspect.js';
+import { inspectCluster, type NodeAnswer, requireAccess, withPool } from '../inspect.js';
 import { type Column, print, renderTable } from '../output.js';
-import { printDryRun, type Voices } from '../terminal.js';
+import { printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
 /** `seqctl alarm ...` */
-export function addAlarm(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('alarm', 'what nodes want somebody to look at: damage, a full disk, clocks that jump, order', (group) =>
+export function alarmCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) =>
     group
       .options(CONNECTION_OPTIONS)
-      .demandCommand(1, needOf('alarm'))
       .command(
         'list',
-        'the alarms of every node; exit code 4 when there are any',
+        'List the alarms of all nodes (exit code 4 if there are any)',
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
-            .example('$0 alarm list', 'CORRUPT, NOSPACE, CLOCK_JUMP and ORDER, each with what happened')
-            .epilogue('A node remembers its alarms while it runs, one of each kind; its log has every single event.'),
-        (args) => choose(watching(args, voices, async (connection, shown) => alarmList(connection, shown))),
+            .example('$0 alarm list', 'Show CORRUPT, NOSPACE, CLOCK_JUMP and ORDER alarms with their causes')
+            .epilogue('A node keeps one alarm of each kind until it restarts. Its log records every occurrence.'),
+        (args) => choose(watching(args, streams, async (connection, buffered) => alarmList(connection, buffered))),
       )
       .command(
         'disarm [node]',
-        'say that somebody has seen them: they are gone until they happen again',
+        'Clear alarms until they occur again',
         (leaf) =>
           asLeaf(leaf)
-            .positional('node', { type: 'string', describe: 'only those of this node' })
-            .option('alarm', { type: 'string', describe: 'only this one, such as CLOCK_JUMP', requiresArg: true })
+            .positional('node', { type: 'string', describe: 'Only disarm the alarms of this node' })
+            .option('alarm', { type: 'string', describe: 'Only disarm alarms of this kind, such as CLOCK_JUMP', requiresArg: true })
             .options({ 'dry-run': DRY_RUN })
-            .example('$0 alarm disarm', 'all of them, on every node')
-            .example('$0 alarm disarm alloc-1 --alarm CLOCK_JUMP', 'one of one node'),
+            .example('$0 alarm disarm', 'Disarm all alarms on all nodes')
+            .example('$0 alarm disarm alloc-1 --alarm CLOCK_JUMP', 'Disarm one alarm on one node'),
         (args) =>
           choose(async () => {
             const what = { node: args.node, alarm: args.alarm, isDryRun: args['dry-run'] };
-            return alarmDisarm({ ...parseConnection(args), ...what }, voices);
+            return alarmDisarm({ ...parseConnection(args), ...what }, streams);
           }),
       )
-      .example('$0 alarm list', 'is there anything to look at?'),
+      .example('$0 alarm list', 'List active alarms'),
   );
 }
 
-/** One line of `seqctl alarm list`. */
-export interface AlarmLine {
+/** One row of `seqctl alarm list`. */
+interface AlarmRow {
   readonly node: string;
   /** CORRUPT, NOSPACE, CLOCK_JUMP or ORDER. */
   readonly alarm: string;
-  /** By that node's clock: since it was last disarmed, and when it last happened. */
+  /** The first occurrence since the alarm was last disarmed, by the node's clock. `last` is the latest. */
   readonly since: string;
   readonly last: string;
   readonly what: string;
 }
 
-const COLUMNS: readonly Column<AlarmLine>[] = [
+const COLUMNS: readonly Column<AlarmRow>[] = [
   { title: 'NODE', cell: ({ node }) => node },
   { title: 'ALARM', cell: ({ alarm }) => alarm },
   { title: 'SINCE', cell: ({ since }) => since },
@@ -69,68 +65,68 @@ const COLUMNS: readonly Column<AlarmLine>[] = [
   { title: 'WHAT', cell: ({ what }) => what },
 ];
 
-/** `seqctl alarm list`: exit code 4 when there are alarms, 3 when there are none but nodes that could not be asked. */
-export function alarmList(args: ConnectionArgs, voices: Voices): Promise<number> {
+/** `seqctl alarm list`. Exits with 4 if there are alarms, otherwise with 3 if a node did not respond. */
+function alarmList(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withNodes(args, (answers) => {
-    const lines = answers.flatMap(({ status }) => (status === undefined ? [] : alarmLines(status)));
+    const rows = answers.flatMap(({ status }) => (status === undefined ? [] : alarmRows(status)));
     const silent = answers.filter(({ status }) => status === undefined).map(({ address }) => address);
-    print(voices.output, args.output, { kind: 'AlarmList', body: { alarms: lines, silent }, table: renderTable(COLUMNS, lines, args.output) });
-    if (silent.length > 0) voices.output.talk(`no word from ${silent.join(', ')}: what is wrong there is not known here`);
-    if (lines.length > 0) return EXIT.unhealthy;
+    print(streams.output, args.output, { kind: 'AlarmList', body: { alarms: rows, silent }, table: renderTable(COLUMNS, rows, args.output) });
+    if (silent.length > 0) streams.output.talk(`no response from ${silent.join(', ')}; their alarms are unknown`);
+    if (rows.length > 0) return EXIT.unhealthy;
     return silent.length > 0 ? EXIT.unreachable : EXIT.ok;
   });
 }
 
-/** `seqctl alarm disarm [NODE] [--alarm KIND]`: somebody has seen them; each comes back when it happens again. */
-export function alarmDisarm(
+/** `seqctl alarm disarm [NODE] [--alarm KIND]`. An alarm fires again when its cause recurs. */
+function alarmDisarm(
   args: ConnectionArgs & { readonly node: string | undefined; readonly alarm: string | undefined; readonly isDryRun: boolean },
-  voices: Voices,
+  streams: Streams,
 ): Promise<number> {
   const kind = parseAlarmKind(args.alarm ?? '');
   return withNodes(args, async (answers, pool, leftMs) => {
     const nodes = answers.flatMap(({ address, status }) => (status === undefined ? [] : [{ address, status }]));
-    const meant = nodes.filter(({ status }) => args.node === undefined || status.name === args.node);
-    if (meant.length === 0)
+    const selected = nodes.filter(({ status }) => args.node === undefined || status.name === args.node);
+    if (selected.length === 0)
       throw new SeqError(
         'INVALID_ARGUMENT',
-        `no node that answers is called ${args.node}; there are ${nodes.map(({ status }) => status.name).join(', ')}`,
+        `no responding node is named ${args.node}; there are ${nodes.map(({ status }) => status.name).join(', ')}`,
       );
-    const armed = meant.filter(({ status }) => status.alarms.some((alarm) => isMeant(alarm, kind)));
-    const seen = armed.flatMap(({ status }) =>
-      linesOf(
+    const armed = selected.filter(({ status }) => status.alarms.some((alarm) => matchesKind(alarm, kind)));
+    const matching = armed.flatMap(({ status }) =>
+      rowsOf(
         status.name,
-        status.alarms.filter((alarm) => isMeant(alarm, kind)),
+        status.alarms.filter((alarm) => matchesKind(alarm, kind)),
       ),
     );
     if (args.isDryRun) {
-      const words = seen.map(({ node, alarm }) => `${alarm} of ${node}`).join(', ');
-      return printDryRun(voices, args, {
+      const list = matching.map(({ node, alarm }) => `${alarm} of ${node}`).join(', ');
+      return printDryRun(streams, args, {
         command: 'alarm disarm',
-        change: words === '' ? 'nothing changes: there is no such alarm' : `this disarms ${words}`,
+        change: list === '' ? 'nothing changes: there is no such alarm' : `this disarms ${list}`,
       });
     }
-    const disarmed: AlarmLine[] = [];
+    const disarmed: AlarmRow[] = [];
     for (const { address, status } of armed) {
       const { alarms } = await pool.to(address).call(Admin.disarmAlarms, { kind: kind ?? '' }, { timeoutMs: leftMs() });
-      disarmed.push(...linesOf(status.name, alarms));
+      disarmed.push(...rowsOf(status.name, alarms));
     }
-    print(voices.output, args.output, { kind: 'AlarmsDisarmed', body: { alarms: disarmed }, table: renderTable(COLUMNS, disarmed, args.output) });
-    if (meant.some(({ status }) => quarantineOf(status) !== undefined))
-      voices.output.talk("a quarantined store stays one until 'seqctl member replace NAME' has put its data aside");
+    print(streams.output, args.output, { kind: 'AlarmsDisarmed', body: { alarms: disarmed }, table: renderTable(COLUMNS, disarmed, args.output) });
+    if (selected.some(({ status }) => quarantineOf(status) !== undefined))
+      streams.output.talk("a store stays quarantined until 'seqctl member replace NAME' moves its data aside");
     return EXIT.ok;
   });
 }
 
-/** Everything that a node wants to be looked at, a quarantine included. Pure. */
-export function alarmLines(status: GetStatusResponse): AlarmLine[] {
+/** Lists a node's alarms. A quarantine counts as CORRUPT. */
+export function alarmRows(status: GetStatusResponse): AlarmRow[] {
   const quarantine = quarantineOf(status);
   const since = quarantine === undefined ? '' : isoTime(Number(quarantine.sinceUnixMs));
   const quarantined =
     quarantine === undefined ? [] : [{ node: status.name, alarm: 'CORRUPT', since, last: since, what: `quarantined: ${quarantine.reason}` }];
-  return [...quarantined, ...linesOf(status.name, status.alarms)];
+  return [...quarantined, ...rowsOf(status.name, status.alarms)];
 }
 
-function linesOf(node: string, alarms: readonly Alarm[]): AlarmLine[] {
+function rowsOf(node: string, alarms: readonly Alarm[]): AlarmRow[] {
   return alarms.map(({ kind, what, sinceUnixMs, lastUnixMs }) => ({
     node,
     alarm: kind,
@@ -140,7 +136,7 @@ function linesOf(node: string, alarms: readonly Alarm[]): AlarmLine[] {
   }));
 }
 
-function isMeant(alarm: Alarm, kind: AlarmKind | undefined): boolean {
+function matchesKind(alarm: Alarm, kind: AlarmKind | undefined): boolean {
   return kind === undefined || alarm.kind === kind;
 }
 
@@ -152,14 +148,9 @@ async function withNodes(
   args: ConnectionArgs,
   work: (answers: readonly NodeAnswer[], pool: ChannelPool, leftMs: () => number) => number | Promise<number>,
 ): Promise<number> {
-  quietGrpc();
-  await knock(args, systemClock);
-  const leftMs = budgetOf(args.timeoutMs, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: wireOf(args) });
-  try {
-    const { answers } = requireTold(await inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
-    return await work(answers, pool, leftMs);
-  } finally {
-    pool.close();
-  }
+  return withPool(args, async (pool) => {
+    const leftMs = budgetOf(args.timeoutMs, systemClock);
+    const { answers } = requireAccess(await inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
+    return work(answers, pool, leftMs);
+  });
 }

@@ -1,5 +1,4 @@
-import type { Argv } from 'yargs';
-import { Stopper, type StopSignal } from '../../base/cancellation.js';
+import { Canceller, type CancelSignal } from '../../base/cancellation.js';
 import { type Clock, every, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
@@ -8,93 +7,110 @@ import { SeqClient } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import { quietGrpc } from '../../rpc/server/server.js';
-import { type BenchClient, LoadFigures, type LoadOptions, NextCalls, NextManyCalls, runLoad } from '../bench/load.js';
-import { Monotony } from '../bench/order-checker.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
-import { CALLING_OPTIONS, type ConnectionArgs, type ConnectionFlags, parseConnection, parseWhole, YES } from '../connection.js';
-import { wireOf } from '../dial.js';
-import { knock } from '../inspect.js';
+import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from '../bench/load.js';
+import { OrderChecker } from '../bench/order-checker.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { type ConnectionArgs, type ConnectionFlags, LONG_RUNNING_OPTIONS, parseConnection, parseInteger, YES } from '../connection.js';
+import { transportOf } from '../dial.js';
+import { probe } from '../inspect.js';
 import { print } from '../output.js';
-import { confirm, type Voices } from '../terminal.js';
+import { confirm, type Streams } from '../terminal.js';
 import { addMachineChecks } from './doctor.js';
 
 const RATE_MAX = 10_000_000;
 const CALLERS_MAX = 10_000;
-/** Each takes 8 bytes here. */
+/** The order checker needs 8 bytes for each uid. */
 const UIDS_MAX = 10_000_000;
-/** Of all callers together. */
-const UIDS_UNDER_WAY_MAX = 1_000_000;
+/** The limit for all callers together at an unlimited rate. */
+const CLOSED_LOOP_UIDS_MAX = 1_000_000;
 const DURATION_MAX_MS = 24 * 3_600_000;
 
 const LOAD_OPTIONS = {
-  uids: { type: 'string', describe: 'drawn at random from the first so many of the cluster (default 100000, or all)', requiresArg: true },
-  'warm-up': { type: 'string', default: '1s', describe: 'the same load before anything is measured; its order is checked', requiresArg: true },
-  duration: { type: 'string', default: '10s', describe: 'for how long, such as 10s or 5m', requiresArg: true },
-  strict: { type: 'boolean', default: false, describe: 'ownership is confirmed by a quorum for each call' },
+  uids: {
+    type: 'string',
+    describe: 'Pick uids at random from the first N of the cluster (default 100000, or all if there are fewer)',
+    requiresArg: true,
+  },
+  'warm-up': { type: 'string', default: '1s', describe: 'Time to run the load before measuring (order is still checked)', requiresArg: true },
+  duration: { type: 'string', default: '10s', describe: 'Time to measure, such as 10s or 5m', requiresArg: true },
+  strict: { type: 'boolean', default: false, describe: 'Confirm ownership with a quorum for each call' },
   yes: YES,
 } as const;
 
+const PROGRESS_EVERY_MS = 1_000;
+/** The limit at a fixed rate. A single call may exceed it. */
+const OPEN_LOOP_UIDS_MAX = 100_000;
+/** The limit at a fixed rate. The client accepts twice as many calls for one set. */
+const CALLS_IN_FLIGHT_MAX = 10_000;
+const UIDS_DEFAULT = 100_000;
+
+/** The fraction of the offered rate that the cluster must reach. */
+const REACHED_MIN = 0.95;
+/** The latency limits are derived from the article's p99.9. */
+const P50_MAX_MS = 1;
+const P999_MAX_MS = 3;
+const LONGEST_MAX_MS = 50;
+
+export const LOADS: Readonly<Record<string, number>> = { s: 1_000, m: 20_000, l: 100_000, xl: 500_000 };
+
 /** `seqctl bench` */
-export function addBench(program: Argv, voices: Voices, choose: Choose): void {
-  program.command(
-    'bench',
-    'take numbers at a rate, and say how long that took: latency counts from when a call was due',
+export function benchCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand(
     (command) =>
       asLeaf(command)
-        .options(CALLING_OPTIONS)
+        .options(LONG_RUNNING_OPTIONS)
         .options(LOAD_OPTIONS)
-        .option('rate', { type: 'string', default: '0', describe: 'calls a second; 0: as fast as the callers go', requiresArg: true })
+        .option('rate', { type: 'string', default: '0', describe: 'Calls per second (0 for unlimited)', requiresArg: true })
         .option('callers', {
           type: 'string',
           default: '256',
-          describe: 'each waits for its number before it asks again; for --rate 0',
+          describe: 'Number of concurrent callers with --rate 0, each with one call in flight',
           requiresArg: true,
         })
-        .option('many', { type: 'string', default: '1', describe: 'uids in one call: nextMany instead of next', requiresArg: true })
-        .example('$0 bench --yes', '256 callers for ten seconds')
-        .example('$0 bench --rate 20000 --duration 1m --yes -o json', 'whether a rate is held, for a program'),
+        .option('many', { type: 'string', default: '1', describe: 'Uids per call; more than 1 uses nextMany', requiresArg: true })
+        .example('$0 bench --yes', 'Run 256 callers for 10 seconds')
+        .example('$0 bench --rate 20000 --duration 1m --yes -o json', 'Run at a fixed rate and print JSON'),
     (args) =>
       choose(async () => {
         const own = {
-          rate: within('--rate', args.rate, 0, RATE_MAX),
-          callers: within('--callers', args.callers, 1, CALLERS_MAX),
-          many: within('--many', args.many, 1, UIDS_PER_REQUEST_MAX),
+          rate: parseInRange('--rate', args.rate, 0, RATE_MAX),
+          callers: parseInRange('--callers', args.callers, 1, CALLERS_MAX),
+          many: parseInRange('--many', args.many, 1, UIDS_PER_REQUEST_MAX),
         };
-        if (own.rate === 0 && own.callers * own.many > UIDS_UNDER_WAY_MAX)
-          throw new SeqError('INVALID_ARGUMENT', `--callers times --many must be at most ${UIDS_UNDER_WAY_MAX}, got ${own.callers * own.many}`);
-        return bench({ ...loadArgs(args), ...own }, voices);
+        if (own.rate === 0 && own.callers * own.many > CLOSED_LOOP_UIDS_MAX)
+          throw new SeqError('INVALID_ARGUMENT', `--callers times --many must be at most ${CLOSED_LOOP_UIDS_MAX}, got ${own.callers * own.many}`);
+        return bench({ ...loadArgs(args), ...own }, streams);
       }),
   );
 }
 
-/** `seqctl check perf` */
-export function addCheck(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('check', 'check a running cluster, or the machine for one', (group) => {
-    addMachineChecks(group, voices, choose);
+/** `seqctl check ...` */
+export function checkCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) => {
+    addMachineChecks(group, streams, choose);
     return group
-      .demandCommand(1, needOf('check'))
       .command(
         'perf',
-        'whether it holds a load: throughput, latency, order, each with PASS or FAIL',
+        'Check throughput, latency and order under a standard load',
         (command) =>
           asLeaf(command)
-            .options(CALLING_OPTIONS)
+            .options(LONG_RUNNING_OPTIONS)
             .options({ ...LOAD_OPTIONS, duration: { ...LOAD_OPTIONS.duration, default: '60s' } })
             .option('load', {
               type: 'string',
               default: 's',
-              describe: 's, m, l or xl: 1,000, 20,000, 100,000 or 500,000 numbers a second; Sizing in OPERATIONS.md has the machines for each',
+              describe: 'Load size: s, m, l or xl (1,000, 20,000, 100,000 or 500,000 numbers per second); see Sizing in OPERATIONS.md',
               requiresArg: true,
             })
-            .example('$0 check perf --yes', 'exit code 0 when all of it passes')
-            .example('$0 check perf --load l --duration 5m --yes', 'a higher rate for longer'),
+            .example('$0 check perf --yes', 'Run the small load (exit code 0 if all checks pass)')
+            .example('$0 check perf --load l --duration 5m --yes', 'Run the large load for 5 minutes'),
         (args) =>
           choose(async () => {
-            const levels = parseLoad(args.load);
-            return checkPerf({ ...loadArgs(args), rate: levels.rate, callers: 1, many: 1 }, levels, voices);
+            const target = parseLoad(args.load);
+            return checkPerf({ ...loadArgs(args), rate: target.rate, callers: 1, many: 1 }, target, streams);
           }),
       )
-      .example('$0 check perf --yes', 'does it hold 1,000 numbers a second?');
+      .example('$0 check perf --yes', 'Check that the cluster sustains 1,000 numbers per second');
   });
 }
 
@@ -109,7 +125,7 @@ interface LoadFlags extends ConnectionFlags {
 function loadArgs(flags: LoadFlags): Omit<BenchArgs, 'rate' | 'callers' | 'many'> {
   const durationMs = parseTime('--duration', flags.duration, 1);
   const warmUpMs = parseTime('--warm-up', flags['warm-up'], 0);
-  const uids = flags.uids === undefined ? undefined : within('--uids', flags.uids, 1, UIDS_MAX);
+  const uids = flags.uids === undefined ? undefined : parseInRange('--uids', flags.uids, 1, UIDS_MAX);
   return { ...parseConnection(flags), uids, warmUpMs, durationMs, strict: flags.strict, isConfirmed: flags.yes };
 }
 
@@ -120,32 +136,23 @@ function parseTime(flag: string, text: string, minMs: number): number {
   return ms;
 }
 
-function within(flag: string, text: string, min: number, max: number): number {
-  const value = parseWhole(flag, text);
+function parseInRange(flag: string, text: string, min: number, max: number): number {
+  const value = parseInteger(flag, text);
   if (value < min || value > max) throw new SeqError('INVALID_ARGUMENT', `${flag} must be in [${min}, ${max}], got ${value}`);
   return value;
 }
 
-/** How often a terminal shows how far it is, in ms. */
-const PROGRESS_EVERY_MS = 1_000;
-/** Uids of all calls that are under way in an open loop, at most, but for a single call that has more. */
-const BENCH_UIDS_UNDER_WAY_MAX = 100_000;
-/** Calls under way in an open loop, at most: the client takes twice as many for one set. */
-export const CALLS_UNDER_WAY_MAX = 10_000;
-/** How many uids are asked for when nobody says so, if there are as many. */
-const UIDS_DEFAULT = 100_000;
-
-/** What is asked of the cluster, checked. */
+/** The validated flags of a benchmark. */
 export interface BenchArgs extends ConnectionArgs {
-  /** Calls a second; 0: as fast as the callers go. */
+  /** Calls per second, or 0 for unlimited. */
   readonly rate: number;
   readonly callers: number;
-  /** Drawn from the first so many. Undefined: UIDS_DEFAULT, or all when there are fewer. */
+  /** How many of the cluster's first uids to draw from. `undefined` selects up to UIDS_DEFAULT. */
   readonly uids: number | undefined;
-  /** At the same rate before anything is measured: then the program is compiled and connected. The order is checked from the beginning. */
+  /** Unmeasured load that lets V8 compile and the client connect. Order is checked during the warm-up too. */
   readonly warmUpMs: number;
   readonly durationMs: number;
-  /** Uids in one call; 1: next(), more: nextMany(). */
+  /** Uids per call. 1 uses next(), and more use nextMany(). */
   readonly many: number;
   readonly strict: boolean;
   readonly isConfirmed: boolean;
@@ -153,83 +160,88 @@ export interface BenchArgs extends ConnectionArgs {
 
 export type BenchReport = ReturnType<typeof reportOf>;
 
-/** `seqctl bench`: takes numbers as fast as it is told to, and says how that went. Exit code 1 when a number was not above one before. */
-export async function bench(args: BenchArgs, voices: Voices): Promise<number> {
-  const report = await load(args, voices, 'bench');
-  print(voices.output, args.output, { kind: 'Bench', body: report, table: benchText(report) });
+/** `seqctl bench`. Exits with 1 if a number was out of order. */
+export async function bench(args: BenchArgs, streams: Streams): Promise<number> {
+  const report = await load(args, streams, 'bench');
+  print(streams.output, args.output, { kind: 'Bench', body: report, table: benchText(report) });
   if (report.violationCount > 0) return EXIT.failed;
   return report.isInterrupted ? EXIT.interrupted : EXIT.ok;
 }
 
-/** `seqctl check perf`: the same at one of a few rates, with a verdict. Exit code 1 when it fails. */
-export async function checkPerf(args: BenchArgs, levels: Levels, voices: Voices): Promise<number> {
-  const report = await load(args, voices, 'check perf');
-  const verdict = judge(report, levels);
-  print(voices.output, args.output, { kind: 'PerformanceCheck', body: { ...verdict, bench: report }, table: perfText(verdict) });
+/** `seqctl check perf` runs the benchmark at a standard rate. Exits with 1 if a check fails. */
+async function checkPerf(args: BenchArgs, target: StandardLoad, streams: Streams): Promise<number> {
+  const report = await load(args, streams, 'check perf');
+  const verdict = evaluatePerf(report, target);
+  print(streams.output, args.output, { kind: 'PerformanceCheck', body: { ...verdict, bench: report }, table: perfText(verdict) });
   if (report.isInterrupted) return EXIT.interrupted;
   return verdict.isPassed ? EXIT.ok : EXIT.failed;
 }
 
-async function load(args: BenchArgs, voices: Voices, word: string): Promise<BenchReport> {
+async function load(args: BenchArgs, streams: Streams, word: string): Promise<BenchReport> {
   const { uids, warmUpMs, durationMs } = args;
-  const consequence = `takes numbers of up to ${count(uids ?? UIDS_DEFAULT)} uids for good, for ${(warmUpMs + durationMs) / 1_000} s`;
-  await confirm({ consequence, word, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
+  const consequence = `this permanently consumes numbers of up to ${count(uids ?? UIDS_DEFAULT)} uids, for ${(warmUpMs + durationMs) / 1_000} s`;
+  await confirm({ consequence, word, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
   quietGrpc();
-  await knock(args, systemClock);
-  await using client = await SeqClient.connect({ endpoints: args.endpoints, timeoutMs: args.timeoutMs, wire: wireOf(args), strict: args.strict });
+  await probe(args, systemClock);
+  await using client = await SeqClient.connect({
+    endpoints: args.endpoints,
+    timeoutMs: args.timeoutMs,
+    wire: transportOf(args),
+    strict: args.strict,
+  });
   const { first, last } = client.status().uids ?? { first: 0n, last: 0n };
   const uidCount = uids ?? Math.min(UIDS_DEFAULT, Number(last - first + 1n));
   if (BigInt(uidCount) > last - first + 1n)
     throw new SeqError('INVALID_ARGUMENT', `--uids must be at most ${last - first + 1n}, the uids of this cluster, got ${uidCount}`);
-  const stop = new Stopper();
-  // The first Ctrl-C ends the load and lets the report be printed; a second one ends the program.
+  const stop = new Canceller();
+  // The first Ctrl-C stops the load and prints the report. A second one ends the program.
   const onInterrupt = (): void => stop.abort(undefined);
   process.once('SIGINT', onInterrupt);
   try {
-    return await runBench({ client, uids: { first, count: uidCount }, args, voices, stop, clock: systemClock });
+    return await runBench({ client, uids: { first, count: uidCount }, args, streams, stop, clock: systemClock });
   } finally {
     process.removeListener('SIGINT', onInterrupt);
   }
 }
 
-/** The load itself, on any client. */
-export async function runBench({ client, uids, args, voices, stop, clock }: BenchOptions): Promise<BenchReport> {
-  const monotony = new Monotony({ firstUid: uids.first, uidCount: uids.count });
+/** Runs the warm-up and the measured load against the given client. */
+export async function runBench({ client, uids, args, streams, stop, clock }: BenchOptions): Promise<BenchReport> {
+  const orderChecker = new OrderChecker({ firstUid: uids.first, uidCount: uids.count });
   const { rate, callers, many, warmUpMs, durationMs } = args;
-  const placeCount = rate === 0 ? callers : Math.min(CALLS_UNDER_WAY_MAX, Math.ceil(BENCH_UIDS_UNDER_WAY_MAX / many));
-  const callsOptions = { client, firstUid: uids.first, uidCount: uids.count, monotony, random: systemRandom, placeCount };
+  const concurrency = rate === 0 ? callers : Math.min(CALLS_IN_FLIGHT_MAX, Math.ceil(OPEN_LOOP_UIDS_MAX / many));
+  const callsOptions = { client, firstUid: uids.first, uidCount: uids.count, orderChecker, random: systemRandom, concurrency };
   const calls: LoadOptions['calls'] = many === 1 ? new NextCalls(callsOptions) : new NextManyCalls(callsOptions, many);
-  const load = { clock, calls, ratePerSecond: rate, placeCount, stop };
-  if (warmUpMs > 0) await runLoad({ ...load, durationMs: warmUpMs }, new LoadFigures());
-  const figures = new LoadFigures();
-  const tell = (): void => voices.output.talk(progressLine(figures, many));
-  const endProgress = voices.terminal.isWatched ? every(clock, PROGRESS_EVERY_MS, tell) : () => undefined;
+  const load = { clock, calls, ratePerSecond: rate, concurrency, stop };
+  if (warmUpMs > 0) await runLoad({ ...load, durationMs: warmUpMs }, new LoadStats());
+  const stats = new LoadStats();
+  const printProgress = (): void => streams.output.talk(progressLine(stats, many));
+  const endProgress = streams.terminal.isWatched ? every(clock, PROGRESS_EVERY_MS, printProgress) : () => undefined;
   try {
-    await runLoad({ ...load, durationMs }, figures);
+    await runLoad({ ...load, durationMs }, stats);
   } finally {
     endProgress();
   }
-  return reportOf(args, { figures, monotony, uidCount: uids.count, isInterrupted: stop.aborted });
+  return reportOf(args, { stats, orderChecker, uidCount: uids.count, isInterrupted: stop.aborted });
 }
 
-export interface BenchOptions {
+interface BenchOptions {
   readonly client: BenchClient;
   readonly uids: { readonly first: bigint; readonly count: number };
   readonly args: BenchArgs;
-  readonly voices: Voices;
-  readonly stop: StopSignal;
+  readonly streams: Streams;
+  readonly stop: CancelSignal;
   readonly clock: Clock;
 }
 
-interface Found {
-  readonly figures: LoadFigures;
-  readonly monotony: Monotony;
+interface LoadResult {
+  readonly stats: LoadStats;
+  readonly orderChecker: OrderChecker;
   readonly uidCount: number;
   readonly isInterrupted: boolean;
 }
 
-function reportOf({ rate, callers, many, strict, warmUpMs, durationMs }: BenchArgs, { figures, monotony, uidCount, isInterrupted }: Found) {
-  const { latency, failures, failedCount, lateCount, unmadeCount, tookMs, callsPerSecond } = figures;
+function reportOf({ rate, callers, many, strict, warmUpMs, durationMs }: BenchArgs, { stats, orderChecker, uidCount, isInterrupted }: LoadResult) {
+  const { latency, failures, failedCount, lateCount, unmadeCount, tookMs, callsPerSecond } = stats;
   return {
     offeredPerSecond: rate === 0 ? undefined : rate * many,
     reachedPerSecond: Math.round(callsPerSecond * many),
@@ -252,13 +264,12 @@ function reportOf({ rate, callers, many, strict, warmUpMs, durationMs }: BenchAr
       p999: rounded(latency.percentileMs(0.999)),
       max: rounded(latency.maxMs),
     },
-    violationCount: monotony.violationCount,
-    violations: monotony.named,
+    violationCount: orderChecker.violationCount,
+    violations: orderChecker.examples,
     isInterrupted,
   };
 }
 
-/** What a person reads. */
 export function benchText(report: BenchReport): string {
   const { offeredPerSecond, reachedPerSecond, callCount, failedCount, failures, lateCount, unmadeCount, latencyMs, violationCount, violations } =
     report;
@@ -270,14 +281,14 @@ export function benchText(report: BenchReport): string {
   ];
   if (lateCount > 0) lines.push(`late        ${count(lateCount)} calls had to wait for others to end before they could be made`);
   if (unmadeCount > 0) lines.push(`not made    ${count(unmadeCount)} calls that were due: too far behind when the time was over`);
-  if (report.isInterrupted) lines.push('interrupted before its time');
+  if (report.isInterrupted) lines.push('interrupted before the end');
   if (violationCount === 0) lines.push('order       every number was above all whose calls had returned before');
   else lines.push(`VIOLATED    ${count(violationCount)} numbers came twice, or were not above one whose call had returned before`);
   for (const { uid, seq, after } of violations) lines.push(`            uid ${uid}: ${seq} after ${after}`);
   return `${lines.join('\n')}\n`;
 }
 
-function progressLine({ tookMs, latency, failedCount, callsPerSecond }: LoadFigures, many: number): string {
+function progressLine({ tookMs, latency, failedCount, callsPerSecond }: LoadStats, many: number): string {
   const failed = failedCount === 0 ? '' : `, ${count(failedCount)} failed`;
   return `${(tookMs / 1_000).toFixed(0)} s: ${count(Math.round(callsPerSecond * many))} numbers/s, p99 ${rounded(latency.percentileMs(0.99))} ms${failed}`;
 }
@@ -295,30 +306,21 @@ function rounded(ms: number): number {
   return Math.round(ms * 1_000) / 1_000;
 }
 
-/** What a cluster should hold at one of the loads, for `seqctl check perf`. */
-export interface Levels {
+/** A standard load of `seqctl check perf`. */
+interface StandardLoad {
   readonly load: string;
-  /** Numbers a second. */
+  /** Numbers per second. */
   readonly rate: number;
 }
 
-/** Reached of what is offered, at least. */
-const REACHED_MIN = 0.95;
-/** Latencies at most, in ms: the article's p99.9 and what it implies. */
-const P50_MAX_MS = 1;
-const P999_MAX_MS = 3;
-const LONGEST_MAX_MS = 50;
-
-export const LOADS: Readonly<Record<string, number>> = { s: 1_000, m: 20_000, l: 100_000, xl: 500_000 };
-
-/** Throws INVALID_ARGUMENT with the value and the rule. */
-export function parseLoad(load: string): Levels {
+/** Throws INVALID_ARGUMENT for an unknown load. */
+export function parseLoad(load: string): StandardLoad {
   const rate = Object.hasOwn(LOADS, load) ? LOADS[load] : undefined;
   if (rate === undefined) throw new SeqError('INVALID_ARGUMENT', `--load must be one of ${Object.keys(LOADS).join(', ')}, got '${load}'`);
   return { load, rate };
 }
 
-interface Measured {
+interface Measurements {
   readonly reachedPerSecond: number;
   readonly callCount: number;
   readonly failedCount: number;
@@ -333,14 +335,16 @@ export interface Check {
   readonly rule: string;
 }
 
-export interface PerfVerdict {
+interface PerfVerdict {
   readonly load: string;
   readonly isPassed: boolean;
   readonly checks: readonly Check[];
 }
 
-/** Pure. */
-export function judge({ reachedPerSecond, callCount, failedCount, violationCount, latencyMs }: Measured, { load, rate }: Levels): PerfVerdict {
+export function evaluatePerf(
+  { reachedPerSecond, callCount, failedCount, violationCount, latencyMs }: Measurements,
+  { load, rate }: StandardLoad,
+): PerfVerdict {
   const atMost = (name: string, ms: number, maxMs: number): Check => ({
     name,
     isPassed: callCount > failedCount && ms <= maxMs,

@@ -11,120 +11,146 @@ import { parseName } from '../../model/ids.js';
 import { principalOfAltNames, type Role } from '../../rpc/auth/access.js';
 import { readCertificates } from '../../rpc/auth/tls-material.js';
 import type { KeyedCertificate, Validity } from '../cert/x509.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
-import { CONNECTION_OPTIONS, parseFormat, parseWhole } from '../connection.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { CONNECTION_OPTIONS, type ConnectionFlags, parseFormat, parseInteger } from '../connection.js';
 import { type Column, type Format, type Output, print, renderTable } from '../output.js';
-import type { Voices } from '../terminal.js';
+import type { Streams } from '../terminal.js';
 
 const OUT = {
   type: 'string',
   default: '.',
-  describe: 'the folder where NAME.crt and NAME.key go; nothing is written over',
+  describe: 'Directory for NAME.crt and NAME.key; existing files are not overwritten',
   requiresArg: true,
 } as const;
 const SIGNER = {
-  'ca-cert': { type: 'string', demandOption: true, describe: "the root's certificate, PEM", requiresArg: true },
-  'ca-key': { type: 'string', demandOption: true, describe: "the root's private key, PEM", requiresArg: true },
+  'ca-cert': { type: 'string', demandOption: true, describe: 'CA certificate file (PEM)', requiresArg: true },
+  'ca-key': { type: 'string', demandOption: true, describe: 'CA private key file (PEM)', requiresArg: true },
 } as const;
-const days = (count: number) => ({ type: 'string', default: String(count), describe: 'how long it counts', requiresArg: true }) as const;
+const days = (count: number) => ({ type: 'string', default: String(count), describe: 'Validity period in days', requiresArg: true }) as const;
 const name = (describe: string) => ({ type: 'string', demandOption: true, describe, requiresArg: true }) as const;
-
-/** `seqctl cert ...`: certificates for sites without a public-key infrastructure of their own. Works on files alone. */
-export function addCert(program: Argv, { output }: Voices, choose: Choose): void {
-  program.command('cert', 'make and read certificates', (group) =>
-    group
-      .options({ output: CONNECTION_OPTIONS.output })
-      .demandCommand(1, needOf('cert'))
-      .command(
-        'create-ca',
-        'make a root: ca.crt, which everybody gets, and ca.key, which nobody does',
-        (leaf) =>
-          asLeaf(leaf)
-            .option('name', { type: 'string', default: 'seqsvr-ca', describe: 'its name', requiresArg: true })
-            .option('days', days(3_650))
-            .option('out', OUT)
-            .example('$0 cert create-ca --out callers', 'whoever may call')
-            .example('$0 cert create-ca --name peers --out peers', 'another one for the ports between stores'),
-        (args) =>
-          choose(async () => {
-            const options = { name: args.name, days: parseWhole('--days', args.days), out: args.out, output: parseFormat(args.output) };
-            return createCa(options, output);
-          }),
-      )
-      .command(
-        'create-node',
-        'a certificate for a store or an AllocSvr, which serves and dials',
-        (leaf) =>
-          asLeaf(leaf)
-            .options(SIGNER)
-            .option('role', { choices: ['store', 'alloc'] as const, demandOption: true, describe: 'what it is' })
-            .option('name', name('its name in its config file'))
-            .option('host', { type: 'string', demandOption: true, describe: 'names and addresses that others dial, with commas', requiresArg: true })
-            .option('days', days(365))
-            .option('out', OUT)
-            .example(
-              '$0 cert create-node --role store --name s1 --host s1.example,10.0.0.1 --ca-cert ca.crt --ca-key ca.key',
-              'makes s1.crt and s1.key',
-            ),
-        (args) =>
-          choose(async () => {
-            const hosts = args.host.split(',').map((host) => host.trim());
-            const options = { ...args, hosts, isServer: true, days: parseWhole('--days', args.days), output: parseFormat(args.output) };
-            return createLeaf(options, output);
-          }),
-      )
-      .command(
-        'create-client',
-        'a certificate for who only calls: a client, an operator, a monitor',
-        (leaf) =>
-          asLeaf(leaf)
-            .options(SIGNER)
-            .option('role', {
-              choices: ['client', 'admin', 'monitor'] as const,
-              default: 'client' as const,
-              describe: 'what it may do (SECURITY.md)',
-            })
-            .option('name', name('who it is, for the audit trail'))
-            .option('days', days(90))
-            .option('out', OUT)
-            .example('$0 cert create-client --name orders --ca-cert ca.crt --ca-key ca.key', 'may take numbers')
-            .example('$0 cert create-client --role admin --name carol --ca-cert ca.crt --ca-key ca.key', 'may operate the cluster'),
-        (args) =>
-          choose(async () => {
-            const options = { ...args, hosts: [], isServer: false, days: parseWhole('--days', args.days), output: parseFormat(args.output) };
-            return createLeaf(options, output);
-          }),
-      )
-      .command(
-        'inspect <files..>',
-        'what stands in certificates, and how long they count',
-        (leaf) =>
-          asLeaf(leaf)
-            .positional('files', { type: 'string', array: true, demandOption: true, describe: 'PEM files' })
-            .option('warn-days', { type: 'string', default: '14', describe: 'warn of what ends within so many days', requiresArg: true })
-            .example('$0 cert inspect node.crt ca.crt', 'exit code 4 when one does not count, or ends soon'),
-        (args) =>
-          choose(async () => {
-            const options = { files: args.files, warnDays: parseWhole('--warn-days', args['warn-days']), output: parseFormat(args.output) };
-            return inspectCerts(options, output);
-          }),
-      )
-      .example('$0 cert create-ca', 'where all others begin')
-      .example('$0 cert inspect node.crt', 'role, names, and days left'),
-  );
-}
 
 const DAYS_MAX = 36_500;
 
-interface MakeArgs {
+const DAY_MS = 86_400_000;
+/** Certificates are backdated to tolerate clocks that are behind. */
+const BACKDATED_MS = 3_600_000;
+
+/** `seqctl cert ...` creates certificates for sites without their own PKI. It works offline. */
+export function certCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((command) => {
+    const group = command.options({ output: CONNECTION_OPTIONS.output });
+    for (const add of [addCreateCa, addCreateNode, addCreateClient, addInspect]) add(group, streams, choose);
+    return group
+      .example('$0 cert create-ca', 'Create a CA to sign other certificates')
+      .example('$0 cert inspect node.crt', 'Show the role, names and expiry of a certificate');
+  });
+}
+
+function addCreateCa(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'create-ca',
+    'Create a CA: ca.crt (distribute it) and ca.key (keep it secret)',
+    (leaf) =>
+      asLeaf(leaf)
+        .option('name', { type: 'string', default: 'seqsvr-ca', describe: 'Name of the CA', requiresArg: true })
+        .option('days', days(3_650))
+        .option('out', OUT)
+        .example('$0 cert create-ca --out callers', 'Create the CA for client connections')
+        .example('$0 cert create-ca --name peers --out peers', 'Create a separate CA for connections between stores'),
+    (args) =>
+      choose(async () => {
+        const options = { name: args.name, days: parseInteger('--days', args.days), out: args.out, output: parseFormat(args.output) };
+        return createCa(options, output);
+      }),
+  );
+}
+
+function addCreateNode(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'create-node',
+    'Create a server and client certificate for a StoreSvr or an AllocSvr',
+    (leaf) =>
+      asLeaf(leaf)
+        .options(SIGNER)
+        .option('role', { choices: ['store', 'alloc'] as const, demandOption: true, describe: 'Role of the node' })
+        .option('name', name('Node name, as in its config file'))
+        .option('host', {
+          type: 'string',
+          demandOption: true,
+          describe: 'Comma-separated host names and IP addresses of the node',
+          requiresArg: true,
+        })
+        .option('days', days(365))
+        .option('out', OUT)
+        .example(
+          '$0 cert create-node --role store --name s1 --host s1.example,10.0.0.1 --ca-cert ca.crt --ca-key ca.key',
+          'Create s1.crt and s1.key',
+        ),
+    (args) =>
+      choose(async () => {
+        const hosts = args.host.split(',').map((host) => host.trim());
+        const options = { ...args, hosts, isServer: true, days: parseInteger('--days', args.days), output: parseFormat(args.output) };
+        return createLeaf(options, output);
+      }),
+  );
+}
+
+function addCreateClient(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'create-client',
+    'Create a client certificate for an application, an operator or a monitor',
+    (leaf) =>
+      asLeaf(leaf)
+        .options(SIGNER)
+        .option('role', {
+          choices: ['client', 'admin', 'monitor'] as const,
+          default: 'client' as const,
+          describe: 'Role that determines permissions (see SECURITY.md)',
+        })
+        .option('name', name('Client name, recorded in the audit log'))
+        .option('days', days(90))
+        .option('out', OUT)
+        .example('$0 cert create-client --name orders --ca-cert ca.crt --ca-key ca.key', 'Create a certificate for an application')
+        .example('$0 cert create-client --role admin --name carol --ca-cert ca.crt --ca-key ca.key', 'Create a certificate for an operator'),
+    (args) =>
+      choose(async () => {
+        const options = { ...args, hosts: [], isServer: false, days: parseInteger('--days', args.days), output: parseFormat(args.output) };
+        return createLeaf(options, output);
+      }),
+  );
+}
+
+function addInspect(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'inspect <files..>',
+    'Show the contents and expiry of certificates',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('files', { type: 'string', array: true, demandOption: true, describe: 'Certificate files (PEM)' })
+        .option('warn-days', {
+          type: 'string',
+          default: '14',
+          describe: 'Warn about certificates that expire within this many days',
+          requiresArg: true,
+        })
+        .example('$0 cert inspect node.crt ca.crt', 'Inspect two files (exit code 4 if a certificate is not valid now or expires soon)'),
+    (args) =>
+      choose(() => {
+        const options = { files: args.files, warnDays: parseInteger('--warn-days', args['warn-days']), output: parseFormat(args.output) };
+        return inspectCerts(options, output);
+      }),
+  );
+}
+
+interface CreateArgs {
   readonly name: string;
   readonly days: number;
-  /** The folder where certificate and key go. */
+  /** The output directory. */
   readonly out: string;
   readonly output: Format;
 }
 
-export interface LeafArgs extends MakeArgs {
+export interface LeafArgs extends CreateArgs {
   readonly role: Role;
   readonly caCert: string;
   readonly caKey: string;
@@ -132,7 +158,7 @@ export interface LeafArgs extends MakeArgs {
   readonly isServer: boolean;
 }
 
-const COLUMNS: readonly Column<CertificateLine>[] = [
+const COLUMNS: readonly Column<CertificateRow>[] = [
   { title: 'FILE', cell: ({ file }) => file },
   { title: 'SUBJECT', cell: ({ subject }) => subject },
   { title: 'ROLE', cell: ({ isCa, role }) => (isCa ? 'root' : (role ?? 'none')) },
@@ -145,15 +171,15 @@ const COLUMNS: readonly Column<CertificateLine>[] = [
   { title: 'NAMES', isWide: true, cell: ({ names }) => names },
 ];
 
-/** `seqctl cert create-ca`: a root of its own making. Throws INVALID_ARGUMENT when a file of that name is there already. */
-export async function createCa({ name, days, out, output: format }: MakeArgs, output: Output): Promise<number> {
-  // Loaded late, for no other command needs the library behind it.
+/** `seqctl cert create-ca` creates a self-signed CA. Throws INVALID_ARGUMENT if an output file exists. */
+export async function createCa({ name, days, out, output: format }: CreateArgs, output: Output): Promise<number> {
+  // Loaded on demand, because only creating certificates needs the X.509 library.
   const { makeCa } = await import('../cert/x509.js');
-  const made = await makeCa({ name: parseName(name, '--name'), validity: validityOf(days, systemClock), random: systemRandom });
-  return keep(made, { name: 'ca', out, format }, output);
+  const created = await makeCa({ name: parseName(name, '--name'), validity: validityOf(days, systemClock), random: systemRandom });
+  return writeCertificate(created, { name: 'ca', out, format }, output);
 }
 
-/** `seqctl cert create-node` and `create-client`: a certificate that a root signs. */
+/** `seqctl cert create-node` and `create-client` create a certificate signed by a CA. */
 export async function createLeaf(args: LeafArgs, output: Output): Promise<number> {
   const { role, hosts, isServer, out, output: format } = args;
   const name = parseName(args.name, '--name');
@@ -161,29 +187,29 @@ export async function createLeaf(args: LeafArgs, output: Output): Promise<number
   const validity = validityOf(args.days, systemClock);
   const caEndMs = wallMsOf(certificatesOf(args.caCert)[0]?.validTo ?? '');
   if (validity.toMs > caEndMs) {
-    throw new SeqError('INVALID_ARGUMENT', `--days ${args.days} is longer than the root lasts, until ${isoTime(caEndMs)}`);
+    throw new SeqError('INVALID_ARGUMENT', `--days ${args.days} outlasts the CA, which expires at ${isoTime(caEndMs)}`);
   }
   const { makeLeaf } = await import('../cert/x509.js');
-  const made = await makeLeaf({ ca, principal: { role, name }, hosts, isServer, validity, random: systemRandom });
-  return keep(made, { name, out, format }, output);
+  const created = await makeLeaf({ ca, principal: { role, name }, hosts, isServer, validity, random: systemRandom });
+  return writeCertificate(created, { name, out, format }, output);
 }
 
-/** `seqctl cert inspect FILE...`: what stands in certificates. Exit code 4 when one does not count now, or ends within `warnDays`. */
+/** `seqctl cert inspect FILE...`. Exits with 4 if a certificate is not valid now or expires within `warnDays`. */
 export function inspectCerts(
   args: { readonly files: readonly string[]; readonly warnDays: number; readonly output: Format },
   output: Output,
 ): number {
-  const lines = args.files.flatMap((file) =>
-    certificatesOf(file).map((one) => lineOf(one, { file, nowMs: systemClock.wallMs(), warnDays: args.warnDays })),
+  const rows = args.files.flatMap((file) =>
+    certificatesOf(file).map((certificate) => certificateRow(certificate, { file, nowMs: systemClock.wallMs(), warnDays: args.warnDays })),
   );
-  print(output, args.output, { kind: 'Certificates', body: { certificates: lines }, table: renderTable(COLUMNS, lines, args.output) });
-  for (const { file, name, subject, state, validTo } of lines) {
+  print(output, args.output, { kind: 'Certificates', body: { certificates: rows }, table: renderTable(COLUMNS, rows, args.output) });
+  for (const { file, name, subject, state, validTo } of rows) {
     if (state !== 'good') output.talk(`warning: ${file}: ${name ?? subject}: ${state} (${validTo})`);
   }
-  return lines.every(({ state }) => state === 'good') ? EXIT.ok : EXIT.unhealthy;
+  return rows.every(({ state }) => state === 'good') ? EXIT.ok : EXIT.unhealthy;
 }
 
-/** All that a file has, in its order. Throws INVALID_ARGUMENT when it has none, or one cannot be read. */
+/** Reads all certificates of a file, in order. Throws INVALID_ARGUMENT if there is none or one is malformed. */
 function certificatesOf(file: string): X509Certificate[] {
   const { certificates, problems } = readCertificates(readPemFile(file));
   if (problems.length > 0) throw new SeqError('INVALID_ARGUMENT', `${file}: ${problems.join('; ')}`);
@@ -195,35 +221,35 @@ function validityOf(days: number, clock: Clock): Validity {
   return validityFrom(clock.wallMs(), days);
 }
 
-function keep(made: KeyedCertificate, how: { readonly name: string; readonly out: string; readonly format: Format }, output: Output): number {
+function writeCertificate(
+  created: KeyedCertificate,
+  how: { readonly name: string; readonly out: string; readonly format: Format },
+  output: Output,
+): number {
   const { name, out, format } = how;
   const [cert, key] = [join(out, `${name}.crt`), join(out, `${name}.key`)];
   try {
     mkdirSync(out, { recursive: true });
-    // A key that is in use is never written over; the key first, for a certificate without one is of no use.
-    writeFileSync(key, made.key, { mode: 0o600, flag: 'wx' });
-    writeFileSync(cert, made.cert, { flag: 'wx' });
+    // Never overwrite a key that may be in use. Write the key first, because a certificate is useless without it.
+    writeFileSync(key, created.key, { mode: 0o600, flag: 'wx' });
+    writeFileSync(cert, created.cert, { flag: 'wx' });
   } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', `${cert} and ${key} cannot be made: ${messageOf(cause)}`, { cause });
+    throw new SeqError('INVALID_ARGUMENT', `cannot create ${cert} and ${key}: ${messageOf(cause)}`, { cause });
   }
-  const { role, validTo } = lineOf(new X509Certificate(made.cert), { file: cert, nowMs: 0, warnDays: 0 });
+  const { role, validTo } = certificateRow(new X509Certificate(created.cert), { file: cert, nowMs: 0, warnDays: 0 });
   print(output, format, { kind: 'CertificateMade', body: { name, ...optional('role', role), cert, key, validTo }, table: `${cert}\n${key}\n` });
   return EXIT.ok;
 }
 
-const DAY_MS = 86_400_000;
-/** A certificate counts from a little before it was made, in ms, for clocks that are behind. */
-const BACKDATED_MS = 3_600_000;
-
-/** One certificate of a file, as `cert inspect` tells it. */
-export interface CertificateLine {
+/** One row of `seqctl cert inspect`. */
+export interface CertificateRow {
   readonly file: string;
   readonly subject: string;
   readonly issuer: string;
   readonly isCa: boolean;
   readonly role: string | undefined;
   readonly name: string | undefined;
-  /** As the certificate has them: 'DNS:a.example, IP Address:10.0.0.7'. */
+  /** The subject alternative names, such as 'DNS:a.example, IP Address:10.0.0.7'. */
   readonly names: string;
   readonly validFrom: string;
   readonly validTo: string;
@@ -231,20 +257,22 @@ export interface CertificateLine {
   readonly state: 'good' | 'ends soon' | 'expired' | 'not yet';
 }
 
-/** Pure. `file`: where it was found. */
-export function lineOf(one: X509Certificate, where: { readonly file: string; readonly nowMs: number; readonly warnDays: number }): CertificateLine {
+export function certificateRow(
+  certificate: X509Certificate,
+  where: { readonly file: string; readonly nowMs: number; readonly warnDays: number },
+): CertificateRow {
   const { file, nowMs, warnDays } = where;
-  const [fromMs, toMs] = [wallMsOf(one.validFrom), wallMsOf(one.validTo)];
-  const principal = principalOfAltNames(one.subjectAltName);
+  const [fromMs, toMs] = [wallMsOf(certificate.validFrom), wallMsOf(certificate.validTo)];
+  const principal = principalOfAltNames(certificate.subjectAltName);
   const soon = toMs - nowMs < warnDays * DAY_MS ? 'ends soon' : 'good';
   return {
     file,
-    subject: one.subject.replaceAll('\n', ', '),
-    issuer: one.issuer.replaceAll('\n', ', '),
-    isCa: one.ca,
+    subject: certificate.subject.replaceAll('\n', ', '),
+    issuer: certificate.issuer.replaceAll('\n', ', '),
+    isCa: certificate.ca,
     role: principal?.role,
     name: principal?.name,
-    names: one.subjectAltName ?? '',
+    names: certificate.subjectAltName ?? '',
     validFrom: isoTime(fromMs),
     validTo: isoTime(toMs),
     daysLeft: Math.floor((toMs - nowMs) / DAY_MS),
@@ -252,7 +280,7 @@ export function lineOf(one: X509Certificate, where: { readonly file: string; rea
   };
 }
 
-/** Counts from now on, ms since 1970, and a little before. */
+/** Returns a validity period that starts shortly before `nowMs` (Unix time). */
 export function validityFrom(nowMs: number, days: number): Validity {
   return { fromMs: nowMs - BACKDATED_MS, toMs: nowMs + days * DAY_MS };
 }

@@ -1,69 +1,74 @@
-import type { Argv } from 'yargs';
-import { systemClock } from '../../base/clock.js';
+import { isoTime, systemClock } from '../../base/clock.js';
 import { formatAge, formatDuration } from '../../base/duration.js';
+import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
+import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Geometry, showGeometry } from '../../model/geometry.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import { showVersion } from '../../model/version.js';
-import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
-import type { AllocMember, GetStatusResponse, StoreMember, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import {
+  AdminServiceService as Admin,
+  type AllocMember,
+  type GetStatusResponse,
+  type StoreMember,
+  type StoreStatus,
+} from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
-import { quietGrpc } from '../../rpc/server/server.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
-import { wireOf } from '../dial.js';
-import { inspectCluster, type Inspection, knock, type NodeAnswer, requireTold } from '../inspect.js';
-import { type Column, type Format, type Output, print, renderTable } from '../output.js';
-import type { Voices } from '../terminal.js';
+import { exitOfHealth, type Health, inspectCluster, type Inspection, type NodeAnswer, requireAccess, withPool } from '../inspect.js';
+import { type Column, type Format, numberText, type Output, print, renderTable } from '../output.js';
+import { reasonFor, withSession } from '../session.js';
+import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
-import { exitOfHealth, type Health } from './endpoint.js';
 
-/** What `seqctl cluster level` can do. */
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
-export type LevelAction = (typeof LEVEL_ACTIONS)[number];
+type LevelAction = (typeof LEVEL_ACTIONS)[number];
 
 /** `seqctl cluster ...` */
-export function addCluster(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('cluster', 'look at the whole cluster', (group) =>
+export function clusterCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) =>
     group
       .options(CONNECTION_OPTIONS)
-      .demandCommand(1, needOf('cluster'))
       .command(
         'status',
-        'every node, and one word for all: healthy, degraded, unavailable or unknown',
-        (leaf) => asLeaf(leaf).options(WATCH_OPTIONS).example('$0 cluster status', 'exit code 0 healthy, 4 degraded, 3 unavailable or unknown'),
-        (args) => choose(watching(args, voices, async (connection, shown) => clusterStatus(connection, shown.output))),
+        'Show cluster health and the state of each node',
+        (leaf) =>
+          asLeaf(leaf)
+            .options(WATCH_OPTIONS)
+            .example('$0 cluster status', 'Check health (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)'),
+        (args) => choose(watching(args, streams, async (connection, buffered) => clusterStatus(connection, buffered.output))),
       )
       .command(
         'info',
-        'what it is: its id, its uids and sections, its lease, the versions of its nodes',
-        (leaf) => asLeaf(leaf).example('$0 cluster info -o yaml', 'for a program, or a report'),
-        (args) => choose(async () => clusterInfo(parseConnection(args), voices.output)),
+        'Show the cluster ID, geometry, lease settings and node versions',
+        (leaf) => asLeaf(leaf).example('$0 cluster info -o yaml', 'Print cluster information as YAML'),
+        (args) => choose(async () => clusterInfo(parseConnection(args), streams.output)),
       )
       .command(
         'version',
-        'which version each node runs, and whether they differ',
-        (leaf) => asLeaf(leaf).example('$0 cluster version', 'exit code 4 while an upgrade is not finished'),
-        (args) => choose(async () => clusterVersion(parseConnection(args), voices.output)),
+        'Show the version of each node',
+        (leaf) => asLeaf(leaf).example('$0 cluster version', 'Check an upgrade (exit code 4 if versions differ)'),
+        (args) => choose(async () => clusterVersion(parseConnection(args), streams.output)),
       )
       .command(
         'level [action]',
-        'what the cluster may write that older programs cannot read; raise it after an upgrade, or hold it',
+        'Show, raise or hold the cluster level, which enables data that older versions cannot read',
         (leaf) =>
           asLeaf(leaf)
-            .positional('action', { type: 'string', choices: LEVEL_ACTIONS, describe: 'raise it now, hold it where it is, or release it' })
+            .positional('action', { type: 'string', choices: LEVEL_ACTIONS, describe: 'Raise the cluster level now, hold it, or release a hold' })
             .options({ yes: YES, reason: REASON, 'dry-run': DRY_RUN })
-            .example('$0 cluster level', 'who knows which level, and when it rises by itself')
-            .example('$0 cluster level raise --yes', 'the upgrade is done: from here on there is no way back to the older program'),
+            .example('$0 cluster level', 'Show what each node supports and when the cluster level rises automatically')
+            .example('$0 cluster level raise --yes', 'Finalize an upgrade; downgrading is no longer possible'),
         (args) =>
           choose(async () => {
             const flags = { action: args.action, reason: args.reason, isDryRun: args['dry-run'], isConfirmed: args.yes };
-            return (await import('./cluster-level.js')).clusterLevel({ ...parseConnection(args), ...flags }, voices);
+            return clusterLevel({ ...parseConnection(args), ...flags }, streams);
           }),
       )
-      .example('$0 cluster status -o json', 'the same for a program'),
+      .example('$0 cluster status -o json', 'Print cluster status as JSON'),
   );
 }
 
@@ -72,49 +77,44 @@ const COLUMNS: readonly Column<NodeView>[] = [
   { title: 'ROLE', cell: ({ role }) => role },
   { title: 'ADDRESS', cell: ({ address }) => address },
   { title: 'STATE', cell: ({ state }) => state },
-  { title: 'TERM', cell: ({ term }) => textOf(term) },
+  { title: 'TERM', cell: ({ term }) => numberText(term) },
   { title: 'COMMIT/APPLIED', cell: ({ commitIndex, appliedIndex }) => (commitIndex === undefined ? '' : `${commitIndex}/${appliedIndex}`) },
-  { title: 'LAG', cell: ({ lag }) => textOf(lag) },
-  { title: 'SECTIONS', cell: ({ sections }) => textOf(sections) },
-  { title: 'PID', cell: ({ pid }) => textOf(pid) },
+  { title: 'LAG', cell: ({ lag }) => numberText(lag) },
+  { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
+  { title: 'PID', cell: ({ pid }) => numberText(pid) },
   { title: 'UPTIME', cell: ({ uptimeMs }) => (uptimeMs === undefined ? '' : formatAge(uptimeMs)) },
   { title: 'VERSION', isWide: true, cell: ({ version }) => version ?? '' },
   { title: 'ERROR', isWide: true, cell: ({ error }) => error ?? '' },
 ];
 
-/** `seqctl cluster info`: what it is, rather than how it is. */
-export async function clusterInfo(args: ConnectionArgs, output: Output): Promise<number> {
+/** `seqctl cluster info` prints the cluster's identity and settings. */
+async function clusterInfo(args: ConnectionArgs, output: Output): Promise<number> {
   const info = infoOf(await inspect(args));
   print(output, args.output, { kind: 'ClusterInfo', body: info, table: infoText(info) });
   return EXIT.ok;
 }
 
-/** `seqctl cluster version` and `seqctl version --server`: exit code 4 when nodes run different versions. */
+/** `seqctl cluster version` and `seqctl version --server`. Exits with 4 if nodes run different versions. */
 export async function clusterVersion(args: ConnectionArgs, output: Output): Promise<number> {
   const versions = versionsOf(await inspect(args), programVersion());
   print(output, args.output, { kind: 'ClusterVersion', body: versions, table: renderTable(VERSION_COLUMNS, versions.nodes, args.output) });
-  for (const word of versionWords(versions)) output.talk(word);
+  for (const word of versionWarnings(versions)) output.talk(word);
   return versions.isSkewed ? EXIT.unhealthy : EXIT.ok;
 }
 
-/** `seqctl cluster status`: exit 0 only when the cluster is healthy, 4 when it is degraded, 3 when it does not serve or nobody knows. */
-export async function clusterStatus(args: ConnectionArgs, output: Output): Promise<number> {
+/** `seqctl cluster status`. Exits with 0 if healthy, 4 if degraded, and 3 if unavailable or unknown. */
+async function clusterStatus(args: ConnectionArgs, output: Output): Promise<number> {
   const view = viewOf(await inspect(args));
   print(output, args.output, { kind: 'ClusterStatus', body: view, table: tableOf(view, args.output) });
   return exitOfHealth(view.health);
 }
 
-/** Every node's own answer. Throws UNAVAILABLE, or what a node said when its caller may not ask. */
+/** Queries every node. Throws UNAVAILABLE, or the node's error if the caller lacks permission. */
 export async function inspect(args: ConnectionArgs): Promise<Inspection> {
   const { endpoints, timeoutMs } = args;
-  quietGrpc();
-  await knock(args, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: wireOf(args) });
-  try {
-    return requireTold(await inspectCluster(endpoints, { pool, clock: systemClock, timeoutMs }));
-  } finally {
-    pool.close();
-  }
+  return withPool(args, async (pool) => {
+    return requireAccess(await inspectCluster(endpoints, { pool, clock: systemClock, timeoutMs }));
+  });
 }
 
 function tableOf(view: ClusterView, format: Format): string {
@@ -124,11 +124,7 @@ function tableOf(view: ClusterView, format: Format): string {
   return `${head}${problems}\n${renderTable(COLUMNS, view.nodes, format)}`;
 }
 
-function textOf(value: bigint | number | undefined): string {
-  return value === undefined ? '' : String(value);
-}
-
-/** What a cluster is: `seqctl cluster info`. What nobody could say is undefined, and absent in JSON. */
+/** The result of `seqctl cluster info`. Unknown values are `undefined` and omitted from JSON. */
 export interface ClusterInfo {
   readonly clusterId: string;
   readonly routingVersion: Version;
@@ -137,11 +133,10 @@ export interface ClusterInfo {
   readonly lease: LeaseTerms | undefined;
   readonly storeCount: number;
   readonly allocCount: number;
-  /** Versions of the program that nodes run, each with the nodes. More than one: an upgrade is under way. */
+  /** The nodes, grouped by version. There is more than one group during an upgrade. */
   readonly versions: readonly { readonly version: string; readonly nodes: readonly string[] }[];
 }
 
-/** Pure. */
 export function infoOf({ table, answers }: Inspection): ClusterInfo {
   const statuses = answers.flatMap(({ status }) => (status === undefined ? [] : [status]));
   const stores = statuses.flatMap(({ role }) => (role?.$case === 'store' ? [role.value] : []));
@@ -159,13 +154,12 @@ export function infoOf({ table, answers }: Inspection): ClusterInfo {
   };
 }
 
-/** One fact a line. Pure. */
 export function infoText({ clusterId, routingVersion, geometry, sectionCount, lease, storeCount, allocCount, versions }: ClusterInfo): string {
   const facts: readonly (readonly [string, string])[] = [
     ['cluster', clusterId === '' ? '-' : clusterId],
     ['geometry', `${showGeometry(geometry)}, ${sectionCount} sections`],
     ['routing version', showVersion(routingVersion)],
-    ['lease', lease === undefined ? 'no store answered' : leaseWords(lease)],
+    ['lease', lease === undefined ? 'no store answered' : leaseSummary(lease)],
     ['stores', String(storeCount)],
     ['AllocSvrs', String(allocCount)],
     ...versions.map(({ version, nodes }) => [`version ${version}`, nodes.join(', ')] as const),
@@ -174,15 +168,15 @@ export function infoText({ clusterId, routingVersion, geometry, sectionCount, le
   return facts.map(([title, value]) => `${title.padEnd(width)}   ${value}\n`).join('');
 }
 
-function leaseWords({ leaseMs, driftPpm, marginMs }: LeaseTerms): string {
+function leaseSummary({ leaseMs, driftPpm, marginMs }: LeaseTerms): string {
   return `${formatDuration(leaseMs)}, clocks off by at most ${driftPpm / 10_000}%, margin ${formatDuration(marginMs)}`;
 }
 
-/** Which version of the program each node runs: `seqctl cluster version`, and `version --server`. */
-export interface ClusterVersions {
-  /** Of the program that asks. */
+/** The result of `seqctl cluster version` and `version --server`. */
+interface ClusterVersions {
+  /** The version of this program. */
   readonly version: string;
-  /** Nodes run different versions: an upgrade is under way, or was not finished. */
+  /** True if nodes run different versions, as they do during an unfinished upgrade. */
   readonly isSkewed: boolean;
   readonly nodes: readonly NodeVersion[];
   /** Addresses of nodes that did not answer. */
@@ -195,14 +189,14 @@ interface NodeVersion {
   readonly version: string;
 }
 
-export const VERSION_COLUMNS: readonly Column<NodeVersion>[] = [
+const VERSION_COLUMNS: readonly Column<NodeVersion>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ROLE', cell: ({ role }) => role },
   { title: 'VERSION', cell: ({ version }) => version },
 ];
 
-/** Pure. `version`: that of the program that asks. */
-export function versionsOf({ answers }: Pick<Inspection, 'answers'>, version: string): ClusterVersions {
+/** `version` is the version of this program. */
+function versionsOf({ answers }: Pick<Inspection, 'answers'>, version: string): ClusterVersions {
   const nodes = answers.flatMap(({ status }) =>
     status === undefined ? [] : [{ name: status.name, role: status.role?.$case ?? '', version: status.version }],
   );
@@ -214,76 +208,78 @@ export function versionsOf({ answers }: Pick<Inspection, 'answers'>, version: st
   };
 }
 
-/** What there is to say of them, a sentence each. Pure. */
-export function versionWords({ version, isSkewed, nodes, silent }: ClusterVersions): string[] {
+/** Returns warnings about version skew and unresponsive nodes. */
+function versionWarnings({ version, isSkewed, nodes, silent }: ClusterVersions): string[] {
   const others = [...new Set(nodes.map((node) => node.version))].filter((one) => one !== version);
   return [
     ...(isSkewed ? ['nodes run different versions: finish the upgrade, stores before AllocSvrs'] : []),
     ...(!isSkewed && others.length > 0
-      ? [`this program is ${version}, the nodes run ${others.join()}: commands that are new to them are refused`]
+      ? [`this program is ${version}, the nodes run ${others.join()}: they reject commands that they do not support`]
       : []),
-    ...(silent.length > 0 ? [`no word from ${silent.join(', ')}`] : []),
+    ...(silent.length > 0 ? [`no response from ${silent.join(', ')}`] : []),
   ];
 }
 
 /**
- * healthy: everything answers and every section has an owner that serves.
- * degraded: numbers are handed out, but something is down, behind, or without an owner.
- * unavailable: no AllocSvr serves.
- * unknown: AllocSvrs serve, but no store answered, so nobody can say if maxSeq can still be raised.
+ * - healthy: all nodes respond, and every section is served.
+ * - degraded: numbers are issued, but a node is down or a section has no owner.
+ * - unavailable: no AllocSvr is serving.
+ * - unknown: AllocSvrs are serving, but no store responded, so raises may be failing.
  */
-export type ClusterHealth = Health;
+type ClusterHealth = Health;
 
-/** One line of `seqctl cluster status`. What does not apply or is not known is undefined, and absent in JSON. */
-export interface NodeView {
+/** One row of `seqctl cluster status`. Unknown or inapplicable values are `undefined` and omitted from JSON. */
+interface NodeView {
   readonly name: string;
   readonly role: 'store' | 'alloc';
   readonly address: string;
   /**
-   * A store's Raft role, or 'learner', 'leaving', 'quarantined', 'replaced' (another data directory answers for it), and of
-   * stores that are no members 'joining' and 'removed'; an AllocSvr's 'serving', 'noLease' or 'gone'; 'unreachable'.
+   * - A member: its Raft role, 'learner', 'leaving', 'quarantined', or 'replaced' (it has another data directory).
+   * - A store that is not a member: 'joining' or 'removed'.
+   * - An AllocSvr: 'serving', 'noLease' or 'gone'.
+   * - Any node: 'unreachable'.
    */
   readonly state: string;
   readonly term?: bigint | undefined;
   readonly commitIndex?: bigint | undefined;
   readonly appliedIndex?: bigint | undefined;
-  /** How many entries a store is behind the leader, as the leader knows it. */
+  /** How many entries the store is behind, according to the leader. */
   readonly lag?: bigint | undefined;
   /** How many sections an AllocSvr owns. */
   readonly sections?: number | undefined;
   readonly version: string | undefined;
   readonly pid: number | undefined;
   readonly uptimeMs: number | undefined;
-  /** Why it did not answer, or is quarantined. */
+  /** Why the node did not respond, or why it is quarantined. */
   readonly error: string | undefined;
 }
 
 export interface ClusterView {
   readonly clusterId: string;
   readonly health: ClusterHealth;
-  /** One sentence for each thing that is not as it should be. */
+  /** One sentence per problem. */
   readonly problems: readonly string[];
-  /** What nodes want somebody to look at; none of it makes a cluster unhealthy by itself. */
+  /** Alarms alone do not make a cluster unhealthy. */
   readonly alarmCount: number;
   readonly routingVersion: Version;
   readonly nodes: readonly NodeView[];
 }
 
-/** What an inspection shows, as lines and one word. Pure. */
+/** Derives the node rows and the overall health from an inspection. */
 export function viewOf({ table, answers }: Inspection): ClusterView {
   const byAddress = new Map(answers.map((answer) => [answer.address, answer]));
   const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
-  // Two may claim to lead for a moment: the higher term is the true one.
+  // Two stores may briefly both claim leadership. The higher term wins.
   const leader = stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term))[0];
-  // A quarantined one or a joiner knows nothing of the cluster.
+  // A quarantined or joining store has no cluster state.
   const informed = stores.filter(({ quarantine, standing }) => quarantine === undefined && standing !== 'joining');
   const known = leader ?? informed.sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
 
   const members = storesOf(known, table.stores);
-  const storeLines = members.map((member) => storeLine(member, byAddress.get(member.address), leader));
-  storeLines.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(strangerLine));
-  const allocLines = allocsOf(known, table.allocs).map((member) => allocLine(member, byAddress.get(member.address)));
-  const nodes = [...storeLines, ...allocLines];
+  const storeRows = members.map((member) => storeRow(member, byAddress.get(member.address), leader));
+  storeRows.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow));
+  const allocRows = allocsOf(known, table.allocs).map((member) => allocRow(member, byAddress.get(member.address)));
+  const nodes = [...storeRows, ...allocRows];
   const problems = [
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
     ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
@@ -291,7 +287,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
   ];
   return {
     clusterId: answers.map(({ status }) => status?.clusterId ?? '').find((id) => id !== '') ?? '',
-    health: healthOf({ isServed: allocLines.some(({ state }) => state === 'serving'), isStoreKnown: known !== undefined, problems }),
+    health: healthOf({ isServed: allocRows.some(({ state }) => state === 'serving'), isStoreKnown: known !== undefined, problems }),
     problems,
     alarmCount: answers.reduce((sum, { status }) => sum + (status?.alarms.length ?? 0), 0),
     routingVersion: versionToWire(table.version),
@@ -316,7 +312,7 @@ function problemOf(node: NodeView): string[] {
 type StoreName = Pick<StoreMember, 'id' | 'name' | 'address'> & { readonly role?: string; readonly nodeUuid?: string };
 type AllocName = Pick<AllocMember, 'id' | 'address' | 'state'>;
 
-/** The stores' own list, or the table's when no store answered. */
+/** Returns the members that the stores report, or those of the routing table if no store responded. */
 function storesOf(known: StoreStatus | undefined, listed: readonly StoreName[]): StoreName[] {
   const stores = known === undefined || known.members.length === 0 ? [...listed] : known.members;
   return [...stores].sort((one, other) => one.id - other.id);
@@ -327,13 +323,13 @@ function allocsOf(known: StoreStatus | undefined, listed: readonly Pick<AllocMem
   return [...allocs].sort((one, other) => one.id.localeCompare(other.id, 'en', { numeric: true }));
 }
 
-function storeLine(member: StoreName, answer: NodeAnswer | undefined, leader: StoreStatus | undefined): NodeView {
+function storeRow(member: StoreName, answer: NodeAnswer | undefined, leader: StoreStatus | undefined): NodeView {
   const status = answer?.status;
   const store = status?.role?.$case === 'store' ? status.role.value : undefined;
   const match = leader?.members.find(({ id }) => id === member.id)?.matchIndex ?? 0n;
   const isLeader = leader !== undefined && leader.nodeId === member.id;
   return {
-    ...lineOf({ name: member.name, role: 'store', address: member.address }, status, answer),
+    ...baseRow({ name: member.name, role: 'store', address: member.address }, status, answer),
     ...(store?.quarantine === undefined ? {} : { error: store.quarantine.reason }),
     state: store === undefined ? 'unreachable' : storeState(member, store),
     term: store?.term,
@@ -349,26 +345,26 @@ function storeState({ role, nodeUuid }: StoreName, store: StoreStatus): string {
   return role === 'learner' || role === 'leaving' ? role : store.raftRole;
 }
 
-/** A store that answers and is no member: it waits to be added, or was taken out. No problem of the cluster's. */
-function strangerLine(answer: NodeAnswer): NodeView[] {
+/** Describes a store that is waiting to join or was removed. Such a store does not affect cluster health. */
+function nonMemberRow(answer: NodeAnswer): NodeView[] {
   const { address, status } = answer;
   if (status?.role?.$case !== 'store') return [];
   const { standing, term } = status.role.value;
-  return [{ ...lineOf({ name: status.name, role: 'store', address }, status, answer), state: standing === 'joining' ? 'joining' : 'removed', term }];
+  return [{ ...baseRow({ name: status.name, role: 'store', address }, status, answer), state: standing === 'joining' ? 'joining' : 'removed', term }];
 }
 
-function allocLine(member: AllocName, answer: NodeAnswer | undefined): NodeView {
+function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
   const status = answer?.status;
   const alloc = status?.role?.$case === 'alloc' ? status.role.value : undefined;
   const absent = member.state === 'gone' ? 'gone' : 'unreachable';
   return {
-    ...lineOf({ name: member.id, role: 'alloc', address: member.address }, status, answer),
+    ...baseRow({ name: member.id, role: 'alloc', address: member.address }, status, answer),
     state: alloc === undefined ? absent : alloc.isServing ? 'serving' : 'noLease',
     sections: alloc?.sectionCount,
   };
 }
 
-function lineOf(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetStatusResponse | undefined, answer: NodeAnswer | undefined) {
+function baseRow(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetStatusResponse | undefined, answer: NodeAnswer | undefined) {
   return {
     ...node,
     version: status?.version,
@@ -376,4 +372,135 @@ function lineOf(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetSt
     uptimeMs: status === undefined ? undefined : Number(status.uptimeMs),
     error: status === undefined ? (answer?.error ?? 'it was not asked') : undefined,
   };
+}
+
+/** The result of `seqctl cluster level`. */
+interface ClusterLevelView {
+  /** The current cluster level. */
+  readonly level: number;
+  /** The highest cluster level that all responding nodes support. */
+  readonly reachable: number;
+  /** `undefined` if the cluster level is not held. */
+  readonly hold: { readonly reason: string; readonly since: string } | undefined;
+  /** `undefined` if no automatic raise is scheduled. */
+  readonly risesInMs: number | undefined;
+  readonly nodes: readonly LevelNode[];
+  /** Addresses of nodes that did not answer. */
+  readonly silent: readonly string[];
+}
+
+interface LevelNode {
+  readonly name: string;
+  readonly role: string;
+  readonly version: string;
+  /** The highest cluster level that the node supports. */
+  readonly knownLevel: number;
+}
+
+const LEVEL_COLUMNS: readonly Column<LevelNode>[] = [
+  { title: 'NAME', cell: ({ name }) => name },
+  { title: 'ROLE', cell: ({ role }) => role },
+  { title: 'VERSION', cell: ({ version }) => version },
+  { title: 'KNOWS LEVEL', cell: ({ knownLevel }) => String(knownLevel) },
+];
+
+/** `seqctl cluster level [raise|hold|release]`. Throws INVALID_ARGUMENT if outdated nodes prevent a raise. */
+async function clusterLevel(
+  args: ConnectionArgs & {
+    readonly action: LevelAction | undefined;
+    readonly reason: string;
+    readonly isDryRun: boolean;
+    readonly isConfirmed: boolean;
+  },
+  streams: Streams,
+): Promise<number> {
+  const before = levelOf(await inspect(args));
+  if (args.action !== undefined && args.isDryRun) {
+    return printDryRun(streams, args, { command: `cluster level ${args.action}`, change: changeOf(before, args.action) });
+  }
+  if (args.action === 'raise') await raiseLevel(args, before, streams);
+  if (args.action === 'hold' || args.action === 'release') await holdLevel(args, args.action, streams);
+  const view = args.action === undefined ? before : levelOf(await inspect(args));
+  print(streams.output, args.output, {
+    kind: 'ClusterLevel',
+    body: view,
+    table: `${levelText(view)}\n${renderTable(LEVEL_COLUMNS, view.nodes, args.output)}`,
+  });
+  return EXIT.ok;
+}
+
+/** Takes the cluster level from the leader, or else from the store with the highest applied index. */
+function levelOf({ answers }: Pick<Inspection, 'answers'>): ClusterLevelView {
+  const statuses = answers.flatMap(({ status }) => (status === undefined ? [] : [status]));
+  const stores = statuses.flatMap(({ role }) => (role?.$case === 'store' ? [role.value] : []));
+  const leader = stores.find(({ raftRole }) => raftRole === 'leader');
+  const best = leader ?? [...stores].sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
+  const held = stores.find(({ levelHold }) => levelHold !== undefined)?.levelHold;
+  return {
+    level: best?.level ?? 0,
+    reachable: Math.min(NEWEST_LEVEL, ...statuses.map(({ knownLevel = 0 }) => knownLevel)),
+    hold: held && { reason: held.reason, since: isoTime(Number(held.sinceUnixMs)) },
+    risesInMs: leader?.levelRisesInMs === undefined ? undefined : Number(leader.levelRisesInMs),
+    nodes: statuses.map(nodeOf).sort((one, other) => other.role.localeCompare(one.role, 'en') || one.name.localeCompare(other.name, 'en')),
+    silent: answers.flatMap(({ status, address }) => (status === undefined ? [address] : [])),
+  };
+}
+
+function nodeOf({ name, role, version, knownLevel = 0 }: GetStatusResponse): LevelNode {
+  return { name, role: role?.$case ?? '', version, knownLevel };
+}
+
+/** Describes the cluster level and what prevents it from rising. */
+function levelText(view: ClusterLevelView): string {
+  const { level, hold, risesInMs, silent } = view;
+  const behind = outdatedNodes(view);
+  const lines = [`the cluster is at level ${level}${level >= NEWEST_LEVEL ? ', the newest that this program knows' : ''}`];
+  if (hold !== undefined) lines.push(`it is held since ${hold.since}: ${hold.reason}; 'seqctl cluster level release' ends that`);
+  if (level < NEWEST_LEVEL) {
+    if (behind.length > 0)
+      lines.push(`it stays there while an older program runs on ${behind.join(', ')}; a restart with that program is the way back`);
+    else if (hold === undefined)
+      lines.push(`it rises by itself${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, or with 'seqctl cluster level raise'`);
+  }
+  if (silent.length > 0) lines.push(`no response from ${silent.join(', ')}`);
+  return lines.map((line) => `${line}\n`).join('');
+}
+
+function outdatedNodes({ nodes }: ClusterLevelView): string[] {
+  return nodes.filter(({ knownLevel }) => knownLevel < NEWEST_LEVEL).map(({ name, version }) => `${name} (${version})`);
+}
+
+function changeOf(view: ClusterLevelView, action: LevelAction): string {
+  if (action === 'hold') return 'the level stays where it is until it is released';
+  if (action === 'release') return view.hold === undefined ? 'nothing changes: it is not held' : 'the level may rise again';
+  const behind = outdatedNodes(view);
+  if (view.level >= NEWEST_LEVEL) return `nothing changes: the cluster is at level ${view.level} already`;
+  if (behind.length > 0) throw new SeqError('INVALID_ARGUMENT', `the level stays at ${view.level}: an older program runs on ${behind.join(', ')}`);
+  return `the level rises from ${view.level} to ${NEWEST_LEVEL}, and there is no way back to an older program`;
+}
+
+async function raiseLevel(
+  args: ConnectionArgs & { readonly reason: string; readonly isConfirmed: boolean },
+  before: ClusterLevelView,
+  streams: Streams,
+): Promise<void> {
+  if (before.level >= NEWEST_LEVEL) return;
+  // Reject an impossible raise before asking for confirmation.
+  changeOf(before, 'raise');
+  const consequence = 'once the level has risen no older program can join the cluster or open its data';
+  await confirm({ consequence, word: 'raise', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+  await withSession(args, streams, ({ finder }) => {
+    const request = { reason: reasonFor('raise the level', args.reason) };
+    return finder.callLeader((channel, options) => channel.call(Admin.raiseLevel, request, options));
+  });
+}
+
+/** Sends the request to every store that supports cluster levels, because the leader may be too old to do so. */
+async function holdLevel(args: ConnectionArgs & { readonly reason: string }, action: 'hold' | 'release', streams: Streams): Promise<void> {
+  const request = { isOver: action === 'release', reason: reasonFor(`${action} the level`, args.reason) };
+  await withSession(args, streams, async ({ finder }) => {
+    const stores = (await finder.search()).filter(({ status }) => (status.knownLevel ?? 0) > 0);
+    if (stores.length === 0) throw new SeqError('UNAVAILABLE', 'no responding store supports cluster levels: upgrade one first', { definite: true });
+    for (const { address } of stores) await finder.callAt(address, (channel, options) => channel.call(Admin.holdLevel, request, options));
+  });
 }

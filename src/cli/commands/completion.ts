@@ -1,54 +1,19 @@
-import type { Argv } from 'yargs';
 import { sleep, systemClock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { ALARM_KINDS } from '../../model/alarms.js';
-import { asLeaf, type Choose, COMMANDS, flagsIn, needOf, pathOf } from '../command-tree.js';
+import { asLeaf, type Choose, type Command, defineCommand, flagsIn } from '../command.js';
 import { type ConnectionFlags, parseConnection } from '../connection.js';
 import { contextFile, readContexts } from '../contexts.js';
 import { FORMATS } from '../output.js';
-import { withMembers } from '../session.js';
-import { bestOf } from '../store-finder.js';
-import type { Voices } from '../terminal.js';
-import { LOADS } from './bench.js';
-import { mapOf } from './set.js';
+import type { Streams } from '../terminal.js';
 
 const SHELLS = {
   bash: '$0 completion bash > ~/.local/share/bash-completion/completions/seqctl',
   zsh: '$0 completion zsh > ~/.zfunc/_seqctl',
 } as const;
 
-/** `seqctl completion ...` */
-export function addCompletion(program: Argv, { output }: Voices, choose: Choose): void {
-  program.command('completion', 'complete commands, flags and live names in a shell', (command) => {
-    const group = command.demandCommand(1, needOf('completion'));
-    for (const shell of ['bash', 'zsh'] as const) {
-      group.command(
-        shell,
-        `a script for ${shell}: names of members, AllocSvrs and contexts are asked for as they are then`,
-        (leaf) => asLeaf(leaf).example(SHELLS[shell], 'from the next shell on'),
-        () =>
-          choose(async () => {
-            output.out(completionScript(shell));
-            return EXIT.ok;
-          }),
-      );
-    }
-    return group.example('$0 completion bash', 'prints it; source <(seqctl completion bash) tries it');
-  });
-}
-
-/** Kinds of names that only a running cluster, or this user's contexts, can tell. */
-export type NameKind = 'members' | 'allocs' | 'nodes' | 'sets' | 'contexts';
-
-/** What a completion can ask for; each may take its time, within a limit of its own. */
-export interface CompletionSources {
-  /** The help page of a command. */
-  help(path: readonly string[]): Promise<string>;
-  names(kind: NameKind, flags: ConnectionFlags): Promise<readonly string[]>;
-}
-
-/** What the first argument of a command is. */
+/** The kind of name that each command takes as its first argument. */
 const ARGUMENT_OF: Readonly<Record<string, NameKind>> = {
   'member promote': 'members',
   'member remove': 'members',
@@ -64,7 +29,7 @@ const ARGUMENT_OF: Readonly<Record<string, NameKind>> = {
   'config set-context': 'contexts',
 };
 
-/** What follows a flag. */
+/** The candidates for the value of each flag. */
 const VALUE_OF: Readonly<Record<string, NameKind | readonly string[]>> = {
   '--output': [...FORMATS, 'id'],
   '-o': [...FORMATS, 'id'],
@@ -75,11 +40,45 @@ const VALUE_OF: Readonly<Record<string, NameKind | readonly string[]>> = {
   '--alarm': ALARM_KINDS,
   '--standby': 'allocs',
   '--home': 'sets',
-  '--load': Object.keys(LOADS),
   '--placement': ['balanced', 'primary-standby'],
 };
 
-/** What may stand in the place of the last of `words`, the one that is being typed. Sorted, each once. */
+/** How long completion waits for a cluster before it offers nothing. */
+const LIVE_LIMIT_MS = 800;
+
+/** `seqctl completion ...` */
+export function completionCommand({ output }: Streams, choose: Choose): Command {
+  return defineCommand((group) => {
+    for (const shell of ['bash', 'zsh'] as const) {
+      group.command(
+        shell,
+        `Print the ${shell} script, which completes commands, flags, and node and context names`,
+        (leaf) => asLeaf(leaf).example(SHELLS[shell], 'Install completion for new shells'),
+        () =>
+          choose(() => {
+            output.out(completionScript(shell));
+            return EXIT.ok;
+          }),
+      );
+    }
+    return group.example('$0 completion bash', 'Print the script; load it with source <(seqctl completion bash)');
+  });
+}
+
+/** Kinds of names that must be looked up in a running cluster or in the user's contexts. */
+type NameKind = 'members' | 'allocs' | 'nodes' | 'sets' | 'contexts';
+
+/** The sources of completion candidates. Each lookup enforces its own timeout. */
+export interface CompletionSources {
+  /** The subcommands of each noun. */
+  readonly commands: Readonly<Record<string, readonly string[]>>;
+  pathOf(words: readonly string[]): readonly string[];
+  /** The help page of a command. */
+  help(path: readonly string[]): Promise<string>;
+  names(kind: NameKind, flags: ConnectionFlags): Promise<readonly string[]>;
+}
+
+/** Returns the sorted, distinct completions for the last of `words`. */
 export async function completionsFor(words: readonly string[], sources: CompletionSources): Promise<string[]> {
   const typed = words.at(-1) ?? '';
   const before = words.slice(0, -1);
@@ -89,19 +88,20 @@ export async function completionsFor(words: readonly string[], sources: Completi
 
 async function candidates(before: readonly string[], typed: string, sources: CompletionSources): Promise<readonly string[]> {
   const names = (kind: NameKind): Promise<readonly string[]> => sources.names(kind, connectionIn(before));
+  if (before.at(-1) === '--load') return Object.keys((await import('./bench.js')).LOADS);
   const value = VALUE_OF[before.at(-1) ?? ''];
   if (value !== undefined) return typeof value === 'string' ? names(value) : value;
-  const path = pathOf(before);
+  const path = sources.pathOf(before);
   if (typed.startsWith('-')) return flagsIn(await sources.help(path)).map((flag) => `--${flag}`);
   const [group, command] = path;
-  if (group === undefined) return Object.keys(COMMANDS);
-  if (command === undefined) return COMMANDS[group] ?? [];
+  if (group === undefined) return Object.keys(sources.commands);
+  if (command === undefined) return sources.commands[group] ?? [];
   const kind = ARGUMENT_OF[path.join(' ')];
-  // Only directly behind the command: what follows further on is another argument, or the value of a flag.
+  // Offer names only directly after the command. A later word is another argument or a flag value.
   return kind !== undefined && before.at(-1) === command ? names(kind) : [];
 }
 
-/** Where to ask, as far as the line says so already. */
+/** Extracts the connection flags typed so far. */
 function connectionIn(words: readonly string[]): ConnectionFlags {
   const after = (flag: string): string | undefined => {
     const at = words.lastIndexOf(flag);
@@ -110,8 +110,8 @@ function connectionIn(words: readonly string[]): ConnectionFlags {
   return { endpoints: after('--endpoints'), context: after('--context') };
 }
 
-/** Names of contexts. A file that is not as it must be has none to offer: the command itself says what is wrong with it. */
-export function contextNames(): string[] {
+/** Returns no names if the contexts file is invalid. The command reports the error when it runs. */
+function contextNames(): string[] {
   try {
     return Object.keys(readContexts(contextFile()).contexts);
   } catch (error) {
@@ -120,7 +120,7 @@ export function contextNames(): string[] {
   }
 }
 
-/** The script that a shell loads. `__complete` is answered by this program. */
+/** Returns the shell script, which calls this program with `__complete`. */
 export function completionScript(shell: 'bash' | 'zsh'): string {
   return shell === 'bash' ? BASH : ZSH;
 }
@@ -143,28 +143,26 @@ _seqctl_complete() {
 compdef _seqctl_complete seqctl seqsvr
 `;
 
-/** Who presses the tab key waits no longer than this for a cluster, in ms; then nothing is offered. */
-export const LIVE_LIMIT_MS = 800;
-
-/** Names as a cluster has them now. Never throws for one that does not answer: then there are none. */
-export async function liveNames(kind: NameKind, flags: ConnectionFlags, voices: Voices): Promise<readonly string[]> {
+/** Looks up current names. Returns none if the cluster does not respond. */
+export async function liveNames(kind: NameKind, flags: ConnectionFlags, streams: Streams): Promise<readonly string[]> {
   if (kind === 'contexts') return contextNames();
-  // The limit of the calls leaves out what comes before and between them.
-  return Promise.race([ask(kind, flags, voices), sleep(systemClock, LIVE_LIMIT_MS).then(() => [])]);
-}
-
-async function ask(kind: Exclude<NameKind, 'contexts'>, flags: ConnectionFlags, voices: Voices): Promise<readonly string[]> {
-  try {
-    const connection = { ...parseConnection(flags), timeoutMs: LIVE_LIMIT_MS, isTimeoutGiven: true };
-    return await withMembers(connection, voices, async ({ finder }) => {
-      if (kind === 'sets') return (await mapOf(finder)).sets.map(({ name }) => name);
-      const store = bestOf(await finder.search())?.store;
-      const members = store?.members.map(({ name }) => name) ?? [];
-      const allocs = store?.allocs.map(({ id }) => id) ?? [];
-      return kind === 'nodes' ? [...members, ...allocs] : kind === 'members' ? members : allocs;
-    });
-  } catch (error) {
-    if (SeqError.is(error)) return [];
-    throw error;
-  }
+  // Loaded on demand: completing a command name needs no gRPC.
+  const [{ fetchSetMap, withSession: withMembers }, { bestOf }] = await Promise.all([import('../session.js'), import('../store-finder.js')]);
+  const query = async (): Promise<readonly string[]> => {
+    try {
+      const connection = { ...parseConnection(flags), timeoutMs: LIVE_LIMIT_MS, isTimeoutGiven: true };
+      return await withMembers(connection, streams, async ({ finder }) => {
+        if (kind === 'sets') return (await fetchSetMap(finder)).sets.map(({ name }) => name);
+        const store = bestOf(await finder.search())?.store;
+        const members = store?.members.map(({ name }) => name) ?? [];
+        const allocs = store?.allocs.map(({ id }) => id) ?? [];
+        return kind === 'nodes' ? [...members, ...allocs] : kind === 'members' ? members : allocs;
+      });
+    } catch (error) {
+      if (SeqError.is(error)) return [];
+      throw error;
+    }
+  };
+  // The call timeout does not cover the time before and between calls.
+  return Promise.race([query(), sleep(systemClock, LIVE_LIMIT_MS).then(() => [])]);
 }

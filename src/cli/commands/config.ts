@@ -1,73 +1,174 @@
 import { readdirSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import type { Argv } from 'yargs';
-import { messageOf, SeqError } from '../../base/errors.js';
+import { messageOf, optional, SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
-import { examineConfig, type NodeConfig, refusalOf } from '../../config/config.js';
+import { examineConfig, type NodeConfig, configError } from '../../config/config.js';
 import { type ConfigProblem, formatProblem } from '../../config/document.js';
 import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.js';
 import { EXIT } from '../../daemon/exit.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
-import { CONNECTION_OPTIONS, parseFormat } from '../connection.js';
-import { type Format, isForPeople, type Output, print, renderTable } from '../output.js';
-import type { Voices } from '../terminal.js';
-import { addContexts } from './context.js';
+import { parseName } from '../../model/ids.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { CONNECTION_DEFAULTS, CONNECTION_OPTIONS, type ConnectionFlags, dialFilesOf, parseConnection, parseFormat } from '../connection.js';
+import {
+  type Context,
+  CONTEXT_KEYS,
+  contextFile,
+  type ContextKey,
+  readContexts,
+  Settings,
+  type Source,
+  unknownContext,
+  writeContexts,
+} from '../contexts.js';
+import { transportOf } from '../dial.js';
+import { type Column, type Format, isHumanReadable, type Output, print, renderTable } from '../output.js';
+import type { Streams } from '../terminal.js';
 
-const REDACT = { type: 'boolean', default: false, describe: 'hide paths, too: for a ticket (secrets are never shown)' } as const;
+const REDACT = { type: 'boolean', default: false, describe: 'Also hide file paths (secrets are always hidden)' } as const;
 
-/** `seqsvr config ...`: config files of nodes, and the contexts of a user, without a cluster. */
-export function addConfig(program: Argv, voices: Voices, choose: Choose): void {
-  const { output } = voices;
-  program.command('config', 'check config files of nodes, and say which cluster commands go to', (group) =>
-    addContexts(group.demandCommand(1, needOf('config')), voices, choose)
-      .command(
-        'check <path>',
-        'whether a node would start with a config file, or with each of a folder: problems with file, line, key, value, rule',
-        (leaf) =>
-          asLeaf(leaf)
-            .positional('path', { type: 'string', demandOption: true, describe: 'a config file (YAML), or a folder of them' })
-            .options({ output: CONNECTION_OPTIONS.output })
-            .example('$0 config check store.yaml', 'exit code 0 when it is good, 2 otherwise')
-            .example('$0 config check /etc/seqsvr', 'every .yaml file of the folder'),
-        (args) => choose(async () => configCheck({ path: args.path, output: parseFormat(args.output) }, output)),
-      )
-      .command(
-        'show <file>',
-        'every setting in effect, and whether file, environment or default said so',
-        (leaf) =>
-          asLeaf(leaf)
-            .positional('file', { type: 'string', demandOption: true, describe: 'a config file (YAML)' })
-            .option('redact', REDACT)
-            .options({ output: CONNECTION_OPTIONS.output })
-            .example('$0 config show store.yaml', 'with the line of each key that the file has'),
-        (args) =>
-          choose(async () => {
-            const options = { file: args.file, output: parseFormat(args.output), isRedacted: args.redact, environment: process.env };
-            return configShow(options, output);
-          }),
-      )
-      .command(
-        'schema',
-        'the JSON Schema of config files, for editors',
-        (leaf) =>
-          asLeaf(leaf)
-            .option('role', { choices: ['store', 'alloc'] as const, describe: 'of one role only' })
-            .example('$0 config schema > seqsvr.schema.json', 'then "# yaml-language-server: $schema=seqsvr.schema.json" in a file'),
-        (args) => choose(async () => configSchema(args.role, output)),
-      )
-      .example('$0 config check store.yaml', 'before a node is restarted with it'),
+/** The context keys whose values are file paths. */
+const FILE_KEYS = ['ca', 'cert', 'key', 'tokenFile'] as const satisfies readonly ContextKey[];
+const TITLES = { ca: 'CA', cert: 'CERT', key: 'KEY', tokenFile: 'TOKEN FILE' } as const;
+
+/** `seqsvr config ...` works offline on node config files and on the user's contexts. */
+export function configCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) => {
+    for (const add of [addGetContexts, addUseContext, addSetContext, addDeleteContext, addView, addCheck, addShow, addSchema])
+      add(group, streams, choose);
+    return group.example('$0 config check store.yaml', 'Validate a config file before a restart');
+  });
+}
+
+function addGetContexts(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'get-contexts',
+    'List all contexts',
+    (leaf) => asLeaf(leaf).options({ output: CONNECTION_OPTIONS.output }).example('$0 config get-contexts', 'List contexts; * marks the current one'),
+    (args) => choose(() => getContexts(parseFormat(args.output), output)),
   );
 }
 
-/** What a check found of one file. */
+function addUseContext(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'use-context <name>',
+    'Set the current context',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('name', { type: 'string', demandOption: true, describe: 'Context name' })
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 config use-context prod', 'Use prod for all commands that have no --context'),
+    (args) => choose(() => useContext(args.name, parseFormat(args.output), output)),
+  );
+}
+
+function addSetContext(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'set-context <name>',
+    'Create or update a context; omitted settings are kept',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('name', { type: 'string', demandOption: true, describe: 'Context name' })
+        .option('endpoints', { type: 'string', describe: 'Comma-separated list of host:port', requiresArg: true })
+        .option('timeout', { type: 'string', describe: 'Command timeout, such as 10s', requiresArg: true })
+        .option('default-output', { type: 'string', describe: 'Default output format: table, wide, json or yaml', requiresArg: true })
+        .option('ca', { type: 'string', describe: 'CA certificate file (PEM)' })
+        .option('cert', { type: 'string', describe: 'Client certificate file (PEM)' })
+        .option('key', { type: 'string', describe: 'Client private key file (PEM)' })
+        .option('token-file', { type: 'string', describe: 'Token file, used instead of a client certificate' })
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example(
+          '$0 config set-context prod --endpoints 10.0.0.1:7071,10.0.0.2:7071 --timeout 10s',
+          'Create a context; the first one becomes current',
+        )
+        .example('$0 config set-context prod --ca ca.crt --cert admin.crt --key admin.key', "Enable TLS; an empty value (--ca '') removes a setting"),
+    (args) =>
+      choose(() => {
+        const change = { endpoints: args.endpoints, timeout: args.timeout, output: args['default-output'], ...filesOf(args) };
+        return setContext(args.name, change, parseFormat(args.output), output);
+      }),
+  );
+}
+
+function addDeleteContext(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'delete-context <name>',
+    'Delete a context (does not affect the cluster)',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('name', { type: 'string', demandOption: true, describe: 'Context name' })
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 config delete-context staging', 'Delete a context and print its settings'),
+    (args) => choose(() => deleteContext(args.name, parseFormat(args.output), output)),
+  );
+}
+
+function addView(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'view',
+    'Show the effective connection settings and the source of each',
+    (leaf) => asLeaf(leaf).options(CONNECTION_OPTIONS).example('$0 config view --context prod', 'Show the settings used with the prod context'),
+    (args) =>
+      choose(() => {
+        const { endpoints, timeout, output: printed, context } = args;
+        const flags = { endpoints, timeout, output: printed, context, ...filesOf(args) };
+        return viewSettings(flags, parseFormat(printed, context), output);
+      }),
+  );
+}
+
+function addCheck(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'check <path>',
+    'Validate a node config file, or all config files in a directory',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('path', { type: 'string', demandOption: true, describe: 'Config file (YAML) or directory' })
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 config check store.yaml', 'Validate one file (exit code 2 if it is invalid)')
+        .example('$0 config check /etc/seqsvr', 'Validate all YAML files in a directory'),
+    (args) => choose(() => configCheck({ path: args.path, output: parseFormat(args.output) }, output)),
+  );
+}
+
+function addShow(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'show <file>',
+    'Show the effective settings of a node and the source of each',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('file', { type: 'string', demandOption: true, describe: 'Config file (YAML)' })
+        .option('redact', REDACT)
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 config show store.yaml', 'Show all settings with their line numbers'),
+    (args) =>
+      choose(() => {
+        const options = { file: args.file, output: parseFormat(args.output), isRedacted: args.redact, environment: process.env };
+        return configShow(options, output);
+      }),
+  );
+}
+
+function addSchema(group: Argv, { output }: Streams, choose: Choose): void {
+  group.command(
+    'schema',
+    'Print the JSON Schema for config files',
+    (leaf) =>
+      asLeaf(leaf)
+        .option('role', { choices: ['store', 'alloc'] as const, describe: 'Only print the schema for this role' })
+        .example('$0 config schema > seqsvr.schema.json', 'Save it for use with "# yaml-language-server: $schema=seqsvr.schema.json"'),
+    (args) => choose(() => configSchema(args.role, output)),
+  );
+}
+
 interface CheckedFile {
   readonly file: string;
-  /** Undefined: it is not good. */
+  /** `undefined` if the file is invalid. */
   readonly config: NodeConfig | undefined;
   readonly problems: readonly ConfigProblem[];
 }
 
-/** `seqsvr config check`: every problem of every file with its line. Exit code 2 when there is one. */
+/** `seqsvr config check` reports every problem with its file and line. Exits with 2 if there are any. */
 export function configCheck({ path, output }: { readonly path: string; readonly output: Format }, to: Output): number {
   const checked = filesAt(path).map(checkFile);
   const problems = checked.flatMap((file) => file.problems);
@@ -77,12 +178,12 @@ export function configCheck({ path, output }: { readonly path: string; readonly 
   };
   const good = checked.flatMap(({ file, config }) => (config === undefined ? [] : [`${file}: good: ${config.role} ${config.name}\n`]));
   print(to, output, { kind: 'ConfigCheck', body, table: good.join('') });
-  // What is wrong is talk, as with every other command that gets such a file.
-  if (isForPeople(output)) for (const problem of problems) to.talk(formatProblem(problem));
+  // Problems go to stderr, as they do for every other command that reads a config file.
+  if (isHumanReadable(output)) for (const problem of problems) to.talk(formatProblem(problem));
   return problems.length === 0 ? EXIT.ok : EXIT.usage;
 }
 
-/** `seqsvr config show`: what is in effect, and where each of it comes from. */
+/** `seqsvr config show` prints the effective settings and their sources. */
 export function configShow(
   {
     file,
@@ -92,9 +193,9 @@ export function configShow(
   }: { readonly file: string; readonly output: Format; readonly isRedacted: boolean; readonly environment: NodeJS.ProcessEnv },
   to: Output,
 ): number {
-  const { config, document, problems, doubts } = examineConfig(readTextFile(file, 'config file'), file);
-  if (config === undefined) throw refusalOf(problems);
-  for (const doubt of doubts) to.talk(`warning: ${formatProblem(doubt)}`);
+  const { config, document, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
+  if (config === undefined) throw configError(problems);
+  for (const warning of warnings) to.talk(`warning: ${formatProblem(warning)}`);
   const settings = [...settingsOf(config, document, { isRedacted }), logLevelIn(environment)];
   const columns = [
     { title: 'KEY', cell: ({ key }: Setting) => key },
@@ -105,13 +206,13 @@ export function configShow(
   return EXIT.ok;
 }
 
-/** `seqsvr config schema`: as JSON Schema, which is JSON whatever is asked for. */
+/** `seqsvr config schema` always prints JSON. */
 export function configSchema(role: 'store' | 'alloc' | undefined, to: Output): number {
   to.out(`${JSON.stringify(configJsonSchema(role), null, 2)}\n`);
   return EXIT.ok;
 }
 
-/** The file itself, or every YAML file of a folder. Throws INVALID_ARGUMENT when a folder has none. */
+/** Returns the file, or all YAML files of a directory. Throws INVALID_ARGUMENT if the directory has none. */
 function filesAt(path: string): string[] {
   if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) return [path];
   const names = readdirSync(path).filter((name) => /\.ya?ml$/.test(name));
@@ -127,14 +228,139 @@ function checkFile(file: string): CheckedFile {
     if (!SeqError.is(error)) throw error;
     return { file, config: undefined, problems: [{ file, line: undefined, key: '', rule: `cannot be read: ${messageOf(error.cause)}` }] };
   }
-  const { config, problems, doubts } = examineConfig(text, file);
-  // A node that has data already would go on with doubtful values; who asks has the time to put them right.
-  return doubts.length === 0 ? { file, config, problems } : { file, config: undefined, problems: [...problems, ...doubts] };
+  const { config, problems, warnings } = examineConfig(text, file);
+  // A node with existing data tolerates questionable values, but an explicit check reports them as errors.
+  return warnings.length === 0 ? { file, config, problems } : { file, config: undefined, problems: [...problems, ...warnings] };
 }
 
-/** No key of the file, yet a setting of the process that reads it. */
+/** The log level is a setting of the process, although the config file has no key for it. */
 function logLevelIn(environment: NodeJS.ProcessEnv): Setting {
   const given = environment['SEQSVR_LOG_LEVEL'];
   const isGiven = given !== undefined && given !== '';
   return { key: '--log-level', value: isGiven ? given : 'info', origin: isGiven ? 'env' : 'default', line: undefined };
+}
+
+function filesOf(args: Pick<ConnectionFlags, 'ca' | 'cert' | 'key' | 'token-file'>): Context {
+  return { ca: args.ca, cert: args.cert, key: args.key, tokenFile: args['token-file'] };
+}
+
+interface ContextRow extends Context {
+  readonly name: string;
+  readonly isCurrent: boolean;
+}
+
+const CONTEXT_COLUMNS: readonly Column<ContextRow>[] = [
+  { title: 'CURRENT', cell: ({ isCurrent }) => (isCurrent ? '*' : '') },
+  { title: 'NAME', cell: ({ name }) => name },
+  { title: 'ENDPOINTS', cell: ({ endpoints }) => endpoints ?? '' },
+  { title: 'TIMEOUT', cell: ({ timeout }) => timeout ?? '' },
+  { title: 'OUTPUT', cell: ({ output }) => output ?? '' },
+  { title: 'TLS', cell: tlsText },
+  ...FILE_KEYS.map((key): Column<ContextRow> => ({ title: TITLES[key], isWide: true, cell: (line) => line[key] ?? '' })),
+];
+
+interface SettingRow {
+  readonly option: ContextKey;
+  /** Empty if the option is unset and has no common default. */
+  readonly value: string;
+  readonly source: Source;
+}
+
+const SETTING_COLUMNS: readonly Column<SettingRow>[] = [
+  { title: 'OPTION', cell: ({ option }) => option },
+  { title: 'VALUE', cell: ({ value }) => value },
+  { title: 'FROM', cell: ({ source }) => source },
+];
+
+/** `seqctl config get-contexts`. */
+function getContexts(format: Format, output: Output): number {
+  const { current, contexts } = readContexts(contextFile());
+  const rows = Object.entries(contexts).map(([name, context]): ContextRow => ({ name, isCurrent: name === current, ...context }));
+  print(output, format, { kind: 'ContextList', body: { file: contextFile(), contexts: rows }, table: renderTable(CONTEXT_COLUMNS, rows, format) });
+  if (rows.length === 0) output.talk("no contexts; create one with 'seqctl config set-context NAME --endpoints ...'");
+  return EXIT.ok;
+}
+
+/** `seqctl config use-context NAME`. Throws INVALID_ARGUMENT for an unknown name. */
+function useContext(name: string, format: Format, output: Output): number {
+  const path = contextFile();
+  const { contexts } = readContexts(path);
+  const context = requireContext(name, contexts);
+  writeContexts(path, { current: name, contexts });
+  return printContext({ name, isCurrent: true, ...context }, format, output);
+}
+
+/**
+ * `seqctl config delete-context NAME` prints the deleted context. Deleting the current context leaves none selected.
+ * Throws INVALID_ARGUMENT for an unknown name.
+ */
+export function deleteContext(name: string, format: Format, output: Output): number {
+  const path = contextFile();
+  const { current, contexts } = readContexts(path);
+  const context = requireContext(name, contexts);
+  const isCurrent = name === current;
+  const others = Object.fromEntries(Object.entries(contexts).filter(([other]) => other !== name));
+  writeContexts(path, { current: isCurrent ? undefined : current, contexts: others });
+  if (isCurrent) output.talk('deleted the current context; commands without --endpoints now connect to this machine');
+  return printContext({ name, isCurrent: false, ...context }, format, output);
+}
+
+/**
+ * `seqctl config set-context NAME` creates or updates a context. An empty value removes a setting, and the first
+ * context becomes current. Paths are stored as absolute paths so that they work from any directory. The files are read
+ * now, so that an unusable context is never saved.
+ */
+export function setContext(text: string, change: Context, format: Format, output: Output): number {
+  const name = parseName(text, 'NAME');
+  const path = contextFile();
+  const { current, contexts } = readContexts(path);
+  const context = applyChange(contexts[name] ?? {}, change);
+  if (context.output === 'id') throw new SeqError('INVALID_ARGUMENT', 'id cannot be the default output, because only lists support it');
+  parseConnection({
+    endpoints: context.endpoints ?? CONNECTION_DEFAULTS.endpoints,
+    timeout: context.timeout,
+    output: context.output ?? CONNECTION_DEFAULTS.output,
+    ca: '',
+  });
+  transportOf(optional('tls', dialFilesOf(context)));
+  writeContexts(path, { current: current ?? name, contexts: { ...contexts, [name]: context } });
+  return printContext({ name, isCurrent: (current ?? name) === name, ...context }, format, output);
+}
+
+/** `seqctl config view` prints the effective connection settings and their sources. */
+function viewSettings(flags: Context & { readonly context: string | undefined }, format: Format, output: Output): number {
+  const settings = new Settings(flags.context);
+  const defaults: Context = CONNECTION_DEFAULTS;
+  const rows = CONTEXT_KEYS.map((option): SettingRow => {
+    const { value, source } = settings.valueOf(option, flags[option]);
+    return { option, value: value ?? defaults[option] ?? '', source };
+  });
+  print(output, format, { kind: 'Settings', body: { file: contextFile(), settings: rows }, table: renderTable(SETTING_COLUMNS, rows, format) });
+  return EXIT.ok;
+}
+
+function requireContext(name: string, contexts: Readonly<Record<string, Context>>): Context {
+  const context = Object.hasOwn(contexts, name) ? contexts[name] : undefined;
+  if (context === undefined) throw unknownContext(name, contexts, 'NAME');
+  return context;
+}
+
+function printContext(line: ContextRow, format: Format, output: Output): number {
+  print(output, format, { kind: 'Context', body: { file: contextFile(), context: line }, table: renderTable(CONTEXT_COLUMNS, [line], format) });
+  return EXIT.ok;
+}
+
+function applyChange(former: Context, change: Context): Context {
+  const entries = CONTEXT_KEYS.flatMap((key): [ContextKey, string][] => {
+    const value = change[key] ?? former[key] ?? '';
+    if (value === '') return [];
+    return [[key, FILE_KEYS.some((file) => file === key) ? resolve(value) : value]];
+  });
+  return Object.fromEntries(entries);
+}
+
+function tlsText({ ca, cert, tokenFile }: ContextRow): string {
+  if (ca === undefined) return '';
+  if (cert !== undefined) return 'certificate';
+  return tokenFile === undefined ? 'server only' : 'token';
 }

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { writeFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
+import { packTar } from 'modern-tar';
 import { type Clock, isoTime } from '../../base/clock.js';
 import { messageOf, SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
@@ -13,21 +14,21 @@ import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc } from '../../rpc/server/server.js';
 import { readAdminPort } from '../admin-client.js';
 import type { ConnectionArgs } from '../connection.js';
-import { wireOf } from '../dial.js';
+import { transportOf } from '../dial.js';
 import type { Probes } from '../doctor/probes.js';
 import { inspectCluster } from '../inspect.js';
 import { type Output, print, toJson } from '../output.js';
 import { DOCTOR_PARTS, examine } from './doctor.js';
 
-/** How long one page may take, in ms. */
+/** The timeout for one admin page. */
 const PAGE_LIMIT_MS = 3_000;
-/** Admin ports and configs that are looked at: with PAGE_BYTES_MAX of admin-port.ts the bound of the whole. */
+/** The maximum number of admin ports and config files. With PAGE_BYTES_MAX (admin-client.ts) it bounds the bundle. */
 export const BUNDLE_SOURCES_MAX = 16;
 
-/** What is asked of each admin port; an AllocSvr says that it has no Raft. */
+/** The pages requested from each admin port. An AllocSvr answers debug/raft with an error. */
 const PAGES = ['metrics', 'readyz?verbose', 'debug/status', 'debug/raft', 'debug/sections', 'debug/config'];
 
-export interface BundleArgs extends ConnectionArgs {
+interface BundleArgs extends ConnectionArgs {
   readonly out: string;
   /** `host:port` of adminListen. */
   readonly admins: readonly string[];
@@ -35,8 +36,8 @@ export interface BundleArgs extends ConnectionArgs {
 }
 
 /**
- * `seqctl debug bundle`: what a helper needs to see, in one archive. What cannot be had is named in it. Configs are there as
- * settings without secrets and paths, never as files. Throws INVALID_ARGUMENT when the archive is there already.
+ * `seqctl debug bundle` collects troubleshooting data in one archive, with a list of what could not be collected.
+ * Config files are included only as redacted settings. Throws INVALID_ARGUMENT if the archive exists.
  */
 export async function debugBundle(args: BundleArgs, { output, probes }: { readonly output: Output; readonly probes: Probes }): Promise<number> {
   const { clock } = probes;
@@ -49,13 +50,12 @@ export async function debugBundle(args: BundleArgs, { output, probes }: { readon
       missing.push(`${name}: ${messageOf(error)}`);
     }
   };
-  const madeAtMs = clock.wallMs();
   await add('versions.json', () =>
     toJson('DebugVersions', {
       version: programVersion(),
       node: process.version,
       platform: process.platform,
-      time: isoTime(madeAtMs),
+      time: isoTime(clock.wallMs()),
       dependencies: dependencyFindings(),
     }),
   );
@@ -82,14 +82,17 @@ export async function debugBundle(args: BundleArgs, { output, probes }: { readon
     return toJson('Doctor', { findings });
   });
   entries.push({ name: 'seqsvr-debug/missing.txt', content: missing.map((line) => `${line}\n`).join('') });
-  write(args.out, gzipSync(tarOf(entries, madeAtMs / 1_000)));
+  write(args.out, gzipSync(await tarOf(entries)));
   const files = entries.map(({ name }) => name);
   print(output, args.output, { kind: 'DebugBundle', body: { file: args.out, files, missing }, table: `${args.out}: ${files.length} files\n` });
-  for (const line of missing) output.talk(`not in it: ${line}`);
+  for (const line of missing) output.talk(`not collected: ${line}`);
   return EXIT.ok;
 }
 
-/** What a config comes to, without secrets and paths. Of a bad one only where it is bad: its words may be a secret in the wrong place. */
+/**
+ * Returns the settings without secrets and paths. For an invalid file it returns only the locations of the problems,
+ * because an invalid value may be a misplaced secret.
+ */
 export function redactedConfig(file: string): string {
   const { config, document, problems } = examineConfig(readTextFile(file), file);
   if (config === undefined) return toJson('ConfigProblems', { problems: problems.map(({ line, key }) => ({ line, key })) });
@@ -99,7 +102,7 @@ export function redactedConfig(file: string): string {
 async function statusOf(args: BundleArgs, clock: Clock): Promise<string> {
   const { endpoints, timeoutMs } = args;
   quietGrpc();
-  const pool = new ChannelPool({ clock, wire: wireOf(args) });
+  const pool = new ChannelPool({ clock, wire: transportOf(args) });
   try {
     const { answers } = await inspectCluster(endpoints, { pool, clock, timeoutMs });
     return toJson('DebugNodes', { nodes: answers });
@@ -110,58 +113,19 @@ async function statusOf(args: BundleArgs, clock: Clock): Promise<string> {
 
 function write(file: string, bytes: Uint8Array): void {
   try {
-    // Not for others' eyes, and nothing is overwritten.
+    // Keep the archive private, and never overwrite a file.
     writeFileSync(file, bytes, { flag: 'wx', mode: 0o600 });
   } catch (cause) {
     throw new SeqError('INVALID_ARGUMENT', `--out '${file}' cannot be written: ${messageOf(cause)}`, { cause });
   }
 }
 
-/** A file of an archive. */
-export interface TarEntry {
-  /** At most 100 bytes, without a slash at its beginning. */
+interface TarEntry {
   readonly name: string;
   readonly content: string;
 }
 
-const BLOCK_BYTES = 512;
-const NAME_BYTES_MAX = 100;
-
-/** A ustar archive of plain files, each readable by its owner only. `seconds` since 1970 is when they were made. Pure. Throws INVALID_ARGUMENT. */
-export function tarOf(entries: readonly TarEntry[], seconds: number): Buffer {
-  const parts = entries.flatMap(({ name, content }) => {
-    const bytes = Buffer.from(content, 'utf8');
-    return [headerOf(name, bytes.length, seconds), bytes, Buffer.alloc(-bytes.length & (BLOCK_BYTES - 1))];
-  });
-  // Two empty blocks are its end.
-  return Buffer.concat([...parts, Buffer.alloc(2 * BLOCK_BYTES)]);
-}
-
-function headerOf(name: string, sizeBytes: number, seconds: number): Buffer {
-  if (name === '' || name.startsWith('/') || Buffer.byteLength(name) > NAME_BYTES_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `a file of an archive has a name of 1 to ${NAME_BYTES_MAX} bytes without a leading slash, got '${name}'`);
-  const header = Buffer.alloc(BLOCK_BYTES);
-  header.write(name, 0, 'utf8');
-  header.write(octal(0o600, 7), 100, 'latin1');
-  header.write(octal(0, 7), 108, 'latin1');
-  header.write(octal(0, 7), 116, 'latin1');
-  header.write(octal(sizeBytes, 11), 124, 'latin1');
-  header.write(octal(seconds, 11), 136, 'latin1');
-  // The sum counts its own field as spaces.
-  header.write('        ', 148, 'latin1');
-  header.write('0', 156, 'latin1');
-  header.write('ustar\u000000', 257, 'latin1');
-  header.write(
-    `${octal(
-      header.reduce((sum, byte) => sum + byte, 0),
-      6,
-    )}\u0000 `,
-    148,
-    'latin1',
-  );
-  return header;
-}
-
-function octal(value: number, digits: number): string {
-  return Math.floor(value).toString(8).padStart(digits, '0');
+/** Packs the entries into a tar archive. Each file is readable only by its owner. */
+export function tarOf(entries: readonly TarEntry[]): Promise<Uint8Array> {
+  return packTar(entries.map(({ name, content }) => ({ header: { name, size: Buffer.byteLength(content), mode: 0o600 }, body: content })));
 }

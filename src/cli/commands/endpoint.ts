@@ -1,4 +1,3 @@
-import type { Argv } from 'yargs';
 import { systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
@@ -6,121 +5,125 @@ import { EXIT } from '../../daemon/exit.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { AllocStatus, GetStatusResponse, StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
 import { quietGrpc } from '../../rpc/server/server.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, parseConnection } from '../connection.js';
-import { wireOf } from '../dial.js';
-import { askAll, ATTEMPT_LIMIT_MS, inspectCluster, type NodeAnswer } from '../inspect.js';
-import { type Column, print, renderTable } from '../output.js';
-import { withMembers } from '../session.js';
+import { transportOf } from '../dial.js';
+import { fetchStatuses, ATTEMPT_LIMIT_MS, combinedHealth, exitOfHealth, type Health, inspectCluster, type NodeAnswer } from '../inspect.js';
+import { type Column, numberText, print, renderTable } from '../output.js';
+import { withSession } from '../session.js';
 import type { SeenStore } from '../store-finder.js';
-import type { Voices } from '../terminal.js';
+import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
-const WHOLE = { type: 'boolean', default: false, describe: 'every node of the cluster, not only --endpoints' } as const;
+const ALL_NODES = { type: 'boolean', default: false, describe: 'Query all nodes of the cluster, not only --endpoints' } as const;
+
+/** The interval between two polls of the state hashes. */
+const POLL_EVERY_MS = 100;
+/** Polling is limited because busy stores may never be observed at the same index. */
+const POLLS_MAX = 20;
+
+/** A store is degraded if more committed entries than this are waiting to be applied. */
+const APPLY_LAG_MAX = 1_000n;
 
 /** `seqctl endpoint ...` */
-export function addEndpoint(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('endpoint', 'ask nodes one by one, each for itself', (group) =>
+export function endpointCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) =>
     group
       .options(CONNECTION_OPTIONS)
-      .demandCommand(1, needOf('endpoint'))
       .command(
         'health',
-        'one word for each: healthy, degraded, unavailable or unknown, and why',
+        'Check the health of each endpoint',
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
-            .option('cluster', WHOLE)
-            .example('$0 endpoint health --cluster', 'every node; exit code 0 healthy, 4 degraded, 3 unavailable or unknown')
-            .example('$0 endpoint health --endpoints 10.0.0.4:7071', 'this one, also while its cluster is down'),
-        (args) => choose(watching(args, voices, async (connection, shown) => endpointHealth({ ...connection, isWhole: args.cluster }, shown))),
+            .option('cluster', ALL_NODES)
+            .example('$0 endpoint health --cluster', 'Check all nodes (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)')
+            .example('$0 endpoint health --endpoints 10.0.0.4:7071', 'Check one node, even if its cluster is down'),
+        (args) =>
+          choose(watching(args, streams, async (connection, buffered) => endpointHealth({ ...connection, allNodes: args.cluster }, buffered))),
       )
       .command(
         'status',
-        'what each says of itself: role, term, log, lease, version',
+        'Show the role, term, log position, lease and version of each endpoint',
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
-            .option('cluster', WHOLE)
-            .example('$0 endpoint status --cluster -o wide', 'with process ids, log lengths and reasons'),
-        (args) => choose(watching(args, voices, async (connection, shown) => endpointStatus({ ...connection, isWhole: args.cluster }, shown))),
+            .option('cluster', ALL_NODES)
+            .example('$0 endpoint status --cluster -o wide', 'Include process IDs, log lengths and reasons'),
+        (args) =>
+          choose(watching(args, streams, async (connection, buffered) => endpointStatus({ ...connection, allNodes: args.cluster }, buffered))),
       )
       .command(
         'hash',
-        'whether all stores hold the same state: the digest of each, compared at equal indexes',
-        (leaf) => asLeaf(leaf).example('$0 endpoint hash', 'exit code 4 when two differ'),
-        (args) => choose(async () => endpointHash(parseConnection(args), voices)),
+        'Compare the state hashes of all stores at the same log index',
+        (leaf) => asLeaf(leaf).example('$0 endpoint hash', 'Check consistency (exit code 4 if stores differ)'),
+        (args) => choose(async () => endpointHash(parseConnection(args), streams)),
       )
-      .example('$0 endpoint health --cluster', 'is every node well?'),
+      .example('$0 endpoint health --cluster', 'Check the health of all nodes'),
   );
 }
 
-/** Between two looks at the digests of stores, in ms. */
-const LOOK_EVERY_MS = 100;
-/** Looks at most: stores that apply without a pause may never be seen at one index. */
-const LOOKS_MAX = 20;
-
-export interface EndpointArgs extends ConnectionArgs {
-  /** Ask every node of the cluster, not only the endpoints given. */
-  readonly isWhole: boolean;
+interface EndpointArgs extends ConnectionArgs {
+  /** Query all nodes of the cluster, not only the given endpoints. */
+  readonly allNodes: boolean;
 }
 
-/** `seqctl endpoint health`: one word for each endpoint, with the reason. */
-export function endpointHealth(args: EndpointArgs, voices: Voices): Promise<number> {
-  return ask(args, voices, { kind: 'EndpointHealth', columns: HEALTH_COLUMNS });
+/** `seqctl endpoint health` */
+function endpointHealth(args: EndpointArgs, streams: Streams): Promise<number> {
+  return printEndpoints(args, streams, { kind: 'EndpointHealth', columns: HEALTH_COLUMNS });
 }
 
-/** `seqctl endpoint status`: what each endpoint says of itself. */
-export function endpointStatus(args: EndpointArgs, voices: Voices): Promise<number> {
-  return ask(args, voices, { kind: 'EndpointStatus', columns: STATUS_COLUMNS });
+/** `seqctl endpoint status` */
+function endpointStatus(args: EndpointArgs, streams: Streams): Promise<number> {
+  return printEndpoints(args, streams, { kind: 'EndpointStatus', columns: STATUS_COLUMNS });
 }
 
-/** `seqctl endpoint hash`: do all stores hold the same state? Exit code 4 when two differ, 3 when they could not be compared. */
-export function endpointHash(args: ConnectionArgs, voices: Voices): Promise<number> {
-  return withMembers(args, voices, async ({ finder }) => {
+/** `seqctl endpoint hash`. Exits with 4 if two stores differ, and with 3 if they could not be compared. */
+export function endpointHash(args: ConnectionArgs, streams: Streams): Promise<number> {
+  return withSession(args, streams, async ({ finder }) => {
     const comparison = new HashComparison();
-    for (let look = 0; look < LOOKS_MAX && finder.leftMs > 0; look += 1) {
+    for (let poll = 0; poll < POLLS_MAX && finder.leftMs > 0; poll += 1) {
       comparison.add(await finder.search());
-      if (comparison.lines.length > 1 && comparison.lines.every(({ verdict }) => verdict !== 'alone')) break;
-      await finder.pause(LOOK_EVERY_MS);
+      if (comparison.rows.length > 1 && comparison.rows.every(({ verdict }) => verdict !== 'alone')) break;
+      await finder.pause(POLL_EVERY_MS);
     }
-    const { lines } = comparison;
-    print(voices.output, args.output, { kind: 'EndpointHash', body: { endpoints: lines }, table: renderTable(HASH_COLUMNS, lines, args.output) });
-    if (lines.some(({ verdict }) => verdict === 'differs')) {
-      voices.output.talk('two stores hold different states at one index: one of them is damaged, see OPERATIONS.md');
+    const { rows } = comparison;
+    print(streams.output, args.output, { kind: 'EndpointHash', body: { endpoints: rows }, table: renderTable(HASH_COLUMNS, rows, args.output) });
+    if (rows.some(({ verdict }) => verdict === 'differs')) {
+      streams.output.talk('two stores have different states at the same index: one of them is corrupt, see OPERATIONS.md');
       return EXIT.unhealthy;
     }
-    if (lines.every(({ verdict }) => verdict === 'same')) return EXIT.ok;
-    voices.output.talk('some stores were never seen at one index with another; when they apply without a pause, try again');
+    if (rows.every(({ verdict }) => verdict === 'same')) return EXIT.ok;
+    streams.output.talk('some stores were never observed at the same index as another, which can happen under load; try again');
     return EXIT.unreachable;
   });
 }
 
-/** Every endpoint is asked by itself: one that is dead says nothing of the others. */
-async function ask(
+/** Queries each endpoint separately, so that a dead one does not affect the others. */
+async function printEndpoints(
   args: EndpointArgs,
-  { output }: Voices,
-  how: { readonly kind: string; readonly columns: readonly Column<EndpointLine>[] },
+  { output }: Streams,
+  how: { readonly kind: string; readonly columns: readonly Column<EndpointRow>[] },
 ): Promise<number> {
   quietGrpc();
   const leftMs = budgetOf(args.timeoutMs, systemClock);
-  const pool = new ChannelPool({ clock: systemClock, wire: wireOf(args) });
+  const pool = new ChannelPool({ clock: systemClock, wire: transportOf(args) });
   try {
-    const endpoints = args.isWhole ? await everyNode(args, pool) : args.endpoints;
+    const endpoints = args.allNodes ? await everyNode(args, pool) : args.endpoints;
     const timeoutMs = args.isTimeoutGiven ? leftMs() : ATTEMPT_LIMIT_MS;
-    const asked = await Promise.all(
+    const results = await Promise.all(
       endpoints.map(async (endpoint) => {
-        const begunMs = systemClock.nowMs();
-        const [answer] = await askAll([endpoint], { pool, clock: systemClock, timeoutMs });
-        if (answer === undefined) throw new SeqError('PROTOCOL', `no answer of ${endpoint}, and no error either`);
-        return { code: answer.code, line: endpointLine(answer, systemClock.nowMs() - begunMs) };
+        const startMs = systemClock.nowMs();
+        const [answer] = await fetchStatuses([endpoint], { pool, clock: systemClock, timeoutMs });
+        if (answer === undefined) throw new SeqError('PROTOCOL', `${endpoint} returned neither a status nor an error`);
+        return { code: answer.code, row: endpointRow(answer, systemClock.nowMs() - startMs) };
       }),
     );
-    const lines = asked.map(({ line }) => line);
-    const health = healthOfAll(lines.map((line) => line.health));
-    print(output, args.output, { kind: how.kind, body: { health, endpoints: lines }, table: renderTable(how.columns, lines, args.output) });
-    // Who may not ask has learnt nothing of anybody's health.
-    const isDenied = asked.some(({ code }) => code === 'UNAUTHENTICATED' || code === 'PERMISSION_DENIED');
+    const rows = results.map(({ row }) => row);
+    const health = combinedHealth(rows.map((row) => row.health));
+    print(output, args.output, { kind: how.kind, body: { health, endpoints: rows }, table: renderTable(how.columns, rows, args.output) });
+    // If the caller lacks permission, the result says nothing about health, so exit with "denied".
+    const isDenied = results.some(({ code }) => code === 'UNAUTHENTICATED' || code === 'PERMISSION_DENIED');
     return isDenied ? EXIT.denied : exitOfHealth(health);
   } finally {
     pool.close();
@@ -132,21 +135,21 @@ async function everyNode(args: EndpointArgs, pool: ChannelPool): Promise<string[
   return answers.map(({ address }) => address);
 }
 
-/** same: equal to another store's at the same index; differs; alone: no other store was seen at an index that this one was seen at. */
-export type HashVerdict = 'same' | 'differs' | 'alone';
+/** How a hash compares with other stores' at the same index. 'alone' means that no common index was observed. */
+type HashVerdict = 'same' | 'differs' | 'alone';
 
-/** One line of `seqctl endpoint hash`: what a store has applied, and the digest over it. */
-export interface HashLine {
+/** One row of `seqctl endpoint hash`. */
+interface HashRow {
   readonly name: string;
   readonly endpoint: string;
   readonly appliedIndex: bigint;
   readonly stateHash: string;
   readonly verdict: HashVerdict;
-  /** The index that it was compared at. Undefined: at none. */
+  /** The log index of the comparison. `undefined` if there was none. */
   readonly comparedAt: bigint | undefined;
 }
 
-export const HASH_COLUMNS: readonly Column<HashLine>[] = [
+const HASH_COLUMNS: readonly Column<HashRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ENDPOINT', cell: ({ endpoint }) => endpoint },
   { title: 'APPLIED', cell: ({ appliedIndex }) => String(appliedIndex) },
@@ -156,15 +159,15 @@ export const HASH_COLUMNS: readonly Column<HashLine>[] = [
 ];
 
 /**
- * Compares digests of stores that go on applying: two of them say something only at equal indexes (invariant 6), so what
- * was seen is kept until every store was seen at an index of another one.
+ * Compares the state hashes of stores that keep applying entries. Hashes are comparable only at equal indexes, so all
+ * samples are kept until each store shares an index with another.
  */
 export class HashComparison {
-  /** By index, then by store: what it had there. */
+  /** State hashes by applied index, then by store address. */
   readonly #seen = new Map<bigint, Map<string, string>>();
   readonly #last = new Map<string, SeenStore>();
 
-  /** Takes one look at all stores. A store that has applied nothing, or counts for nothing, has no digest to compare. */
+  /** Records one sample of each store. Skips stores that are quarantined or have applied nothing. */
   add(stores: readonly SeenStore[]): void {
     for (const store of stores) {
       const { appliedIndex, stateHash, quarantine } = store.store;
@@ -175,17 +178,17 @@ export class HashComparison {
     }
   }
 
-  get lines(): HashLine[] {
+  get rows(): HashRow[] {
     return [...this.#last.values()]
-      .map(({ address, status, store }): HashLine => {
+      .map(({ address, status, store }): HashRow => {
         const { appliedIndex, stateHash } = store;
-        return { name: status.name, endpoint: address, appliedIndex, stateHash, ...this.#judge(address) };
+        return { name: status.name, endpoint: address, appliedIndex, stateHash, ...this.#compare(address) };
       })
       .sort((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true }));
   }
 
   /** One difference outweighs any number of equal digests. */
-  #judge(address: string): { readonly verdict: HashVerdict; readonly comparedAt: bigint | undefined } {
+  #compare(address: string): { readonly verdict: HashVerdict; readonly comparedAt: bigint | undefined } {
     let sameAt: bigint | undefined;
     for (const [index, hashes] of this.#seen) {
       const own = hashes.get(address);
@@ -197,20 +200,20 @@ export class HashComparison {
   }
 }
 
-/** A store that has applied no more than this many entries less than it knows to be committed keeps up. */
-const APPLY_LAG_MAX = 1_000n;
-
-/** One line of `seqctl endpoint health` and `endpoint status`. What does not apply or is not known is undefined, and absent in JSON. */
-export interface EndpointLine {
+/**
+ * One row of `seqctl endpoint health` and `endpoint status`. Unknown or inapplicable values are `undefined` and omitted
+ * from JSON.
+ */
+interface EndpointRow {
   readonly endpoint: string;
   readonly health: Health;
-  /** Of the question, there and back. */
+  /** The round-trip time. */
   readonly tookMs: number;
-  /** Why it is not healthy; '' when it is. */
+  /** Why the node is not healthy. Empty if it is healthy. */
   readonly reason: string;
   readonly name?: string | undefined;
   readonly role?: 'store' | 'alloc' | undefined;
-  /** A store's Raft role, or what it is when it takes no part; an AllocSvr's 'serving' or 'noLease'. */
+  /** A voter's Raft role, another store's standing, or an AllocSvr's 'serving' or 'noLease'. */
   readonly state?: string | undefined;
   readonly clusterId?: string | undefined;
   readonly version?: string | undefined;
@@ -220,16 +223,16 @@ export interface EndpointLine {
   readonly lastIndex?: bigint | undefined;
   readonly commitIndex?: bigint | undefined;
   readonly appliedIndex?: bigint | undefined;
-  /** Entries that its log keeps. */
+  /** How many entries the store's log retains. */
   readonly logEntries?: bigint | undefined;
-  /** In a store's data directory, and what its disk has left. */
+  /** The size of the store's data directory. */
   readonly dataBytes?: bigint | undefined;
   readonly diskFreeBytes?: bigint | undefined;
   readonly sections?: number | undefined;
   readonly leaseLeftMs?: number | undefined;
 }
 
-export const HEALTH_COLUMNS: readonly Column<EndpointLine>[] = [
+const HEALTH_COLUMNS: readonly Column<EndpointRow>[] = [
   { title: 'ENDPOINT', cell: ({ endpoint }) => endpoint },
   { title: 'NAME', cell: ({ name }) => name ?? '' },
   { title: 'HEALTH', cell: ({ health }) => health },
@@ -237,54 +240,53 @@ export const HEALTH_COLUMNS: readonly Column<EndpointLine>[] = [
   { title: 'REASON', cell: ({ reason }) => reason },
 ];
 
-export const STATUS_COLUMNS: readonly Column<EndpointLine>[] = [
+const STATUS_COLUMNS: readonly Column<EndpointRow>[] = [
   { title: 'ENDPOINT', cell: ({ endpoint }) => endpoint },
   { title: 'NAME', cell: ({ name }) => name ?? '' },
   { title: 'ROLE', cell: ({ role }) => role ?? '' },
   { title: 'HEALTH', cell: ({ health }) => health },
   { title: 'STATE', cell: ({ state }) => state ?? '' },
   { title: 'TOOK', cell: ({ tookMs }) => `${tookMs}ms` },
-  { title: 'TERM', cell: ({ term }) => textOf(term) },
+  { title: 'TERM', cell: ({ term }) => numberText(term) },
   { title: 'LAST/COMMIT/APPLIED', cell: ({ lastIndex, commitIndex, appliedIndex }) => joined(lastIndex, commitIndex, appliedIndex) },
-  { title: 'SECTIONS', cell: ({ sections }) => textOf(sections) },
+  { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
   { title: 'LEASE-LEFT', cell: ({ leaseLeftMs }) => (leaseLeftMs === undefined ? '' : `${leaseLeftMs}ms`) },
   { title: 'DATA', cell: ({ dataBytes }) => sizeText(dataBytes) },
   { title: 'VERSION', cell: ({ version }) => version ?? '' },
   { title: 'UPTIME', cell: ({ uptimeMs }) => (uptimeMs === undefined ? '' : formatAge(uptimeMs)) },
-  { title: 'LOG', isWide: true, cell: ({ logEntries }) => textOf(logEntries) },
+  { title: 'LOG', isWide: true, cell: ({ logEntries }) => numberText(logEntries) },
   { title: 'DISK-FREE', isWide: true, cell: ({ diskFreeBytes }) => sizeText(diskFreeBytes) },
-  { title: 'PID', isWide: true, cell: ({ pid }) => textOf(pid) },
+  { title: 'PID', isWide: true, cell: ({ pid }) => numberText(pid) },
   { title: 'CLUSTER', isWide: true, cell: ({ clusterId }) => clusterId ?? '' },
   { title: 'REASON', isWide: true, cell: ({ reason }) => reason },
 ];
 
-/** What one node answered, and how long that took, as a line. Pure. */
-export function endpointLine({ address, status, error, code }: NodeAnswer, tookMs: number): EndpointLine {
-  const line = { endpoint: address, tookMs: Math.round(tookMs) };
+export function endpointRow({ address, status, error, code }: NodeAnswer, tookMs: number): EndpointRow {
+  const row = { endpoint: address, tookMs: Math.round(tookMs) };
   if (status === undefined) {
-    // Nobody listens: then nobody serves there. Whoever is silent or does not let us ask may serve very well.
+    // A refused connection proves that the node is down. After a timeout or a denial, it may still be serving.
     const isRefused = code === 'UNAVAILABLE' && error.includes('ECONNREFUSED');
-    return { ...line, health: isRefused ? 'unavailable' : 'unknown', reason: error };
+    return { ...row, health: isRefused ? 'unavailable' : 'unknown', reason: error };
   }
   const { name, clusterId, version, pid, uptimeMs, role } = status;
-  const node = { ...line, name, clusterId, version, pid, uptimeMs: Number(uptimeMs) };
+  const node = { ...row, name, clusterId, version, pid, uptimeMs: Number(uptimeMs) };
   if (role?.$case === 'store') return { ...node, ...storeFields(role.value), ...storeHealth(role.value) };
   if (role?.$case === 'alloc') return { ...node, ...allocFields(role.value), ...allocHealth(role.value, status) };
-  return { ...node, health: 'unknown', reason: 'it does not say what it is' };
+  return { ...node, health: 'unknown', reason: 'it does not report its role' };
 }
 
 function storeFields(store: StoreStatus) {
   const { term, lastIndex, commitIndex, appliedIndex, firstIndex, standing, raftRole, dataBytes, diskFreeBytes } = store;
-  const isPart = standing === 'voter' || standing === 'leaving';
+  const isVoting = standing === 'voter' || standing === 'leaving';
   return {
     role: 'store' as const,
-    state: isPart ? raftRole : standing,
+    state: isVoting ? raftRole : standing,
     term,
     lastIndex,
     commitIndex,
     appliedIndex,
     logEntries: firstIndex === 0n ? 0n : lastIndex - firstIndex + 1n,
-    // A node of an earlier version does not say.
+    // Older nodes do not report disk usage.
     ...(diskFreeBytes === 0n ? {} : { dataBytes, diskFreeBytes }),
   };
 }
@@ -315,30 +317,6 @@ function sizeText(bytes: bigint | undefined): string {
   return bytes === undefined ? '' : `${(Number(bytes) / 1_048_576).toFixed(1)}MiB`;
 }
 
-function textOf(value: bigint | number | undefined): string {
-  return value === undefined ? '' : String(value);
-}
-
 function joined(...values: readonly (bigint | undefined)[]): string {
-  return values.every((value) => value === undefined) ? '' : values.map(textOf).join('/');
-}
-
-/**
- * What is said of a node or of a cluster. Four words, for "not healthy" would mix up what serves with a fault, what does
- * not serve, and what nobody can say.
- */
-export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
-
-/** What the shell learns: what serves with a fault is a warning, what does not serve or cannot be asked is as good as not there. */
-export function exitOfHealth(health: Health): number {
-  if (health === 'healthy') return EXIT.ok;
-  return health === 'degraded' ? EXIT.unhealthy : EXIT.unreachable;
-}
-
-/** One word for several: something that serves makes the whole degraded at worst. Pure. */
-export function healthOfAll(all: readonly Health[]): Health {
-  const [first] = all;
-  if (first === undefined) return 'unknown';
-  if (all.every((health) => health === first)) return first;
-  return all.some((health) => health === 'healthy' || health === 'degraded') ? 'degraded' : 'unknown';
+  return values.every((value) => value === undefined) ? '' : values.map(numberText).join('/');
 }

@@ -4,47 +4,52 @@ import { EXIT } from '../../daemon/exit.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import { parseName } from '../../model/ids.js';
 import { AdminServiceService as Admin, type GetStatusResponse, type StoreMember, type StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { type ConnectionArgs, type ConnectionFlags, DRY_RUN, parseConnection, WAIT, WAIT_DEFAULT, WAITING_OPTIONS, YES } from '../connection.js';
 import { type Column, print, renderTable } from '../output.js';
-import { type MemberSession, withMembers } from '../session.js';
+import { type StoreSession, withSession } from '../session.js';
 import { bestOf, leaderOf } from '../store-finder.js';
-import { confirm, printDryRun, type Voices } from '../terminal.js';
+import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
-const NAME = { type: 'string', demandOption: true, describe: 'the name of a member, as member list shows it' } as const;
-type Add = (group: Argv<ConnectionFlags>, voices: Voices, choose: Choose) => void;
+const NAME = { type: 'string', demandOption: true, describe: "Member name, as shown by 'member list'" } as const;
+
+/** This many digits of a UUID distinguish the data directories of one set. */
+const UUID_SHOWN = 8;
+
+/** The polling interval while a store restarts to rejoin. */
+const POLL_EVERY_MS = 250;
 
 /** `seqctl member ...` */
-export function addMember(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('member', 'see and change who the StoreSvrs are', (command) => {
-    const group = command.options(WAITING_OPTIONS).demandCommand(1, needOf('member'));
-    for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate]) add(group, voices, choose);
-    return group.example('$0 member add store-4 10.0.0.4:7071', 'a further StoreSvr, which runs there and waits');
+export function memberCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((command) => {
+    const group = command.options(WAITING_OPTIONS);
+    for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate]) add(group, streams, choose);
+    return group.example('$0 member add store-4 10.0.0.4:7071', 'Add a running StoreSvr to the cluster');
   });
 }
 
-const addList: Add = (group, voices, choose) => {
+function addList(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'list',
-    'every StoreSvr, its role, and how far it is',
-    (leaf) => asLeaf(leaf).options(WATCH_OPTIONS).example('$0 member list -o json', 'for a program; 64-bit values are text'),
-    (args) => choose(watching(args, voices, async (connection, shown) => memberList(connection, shown))),
+    'List all StoreSvrs with their roles and replication progress',
+    (leaf) => asLeaf(leaf).options(WATCH_OPTIONS).example('$0 member list -o json', 'List members as JSON (64-bit values are strings)'),
+    (args) => choose(watching(args, streams, async (connection, buffered) => memberList(connection, buffered))),
   );
-};
+}
 
-const addAdd: Add = (group, voices, choose) => {
+function addAdd(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'add <name> <addr>',
-    "add a StoreSvr that runs with 'join: true': it becomes a voter once it has caught up",
+    "Add a StoreSvr that was started with 'join: true'; it becomes a voter once it has caught up",
     (leaf) =>
       asLeaf(leaf)
-        .positional('name', { type: 'string', demandOption: true, describe: "its 'name' in its config" })
-        .positional('addr', { type: 'string', demandOption: true, describe: "host:port where its 'listen' is reached" })
-        .option('learner', { type: 'boolean', default: false, describe: 'leave it without a vote until member promote' })
+        .positional('name', { type: 'string', demandOption: true, describe: "The 'name' in the new member's config" })
+        .positional('addr', { type: 'string', demandOption: true, describe: "The host:port at which its 'listen' port is reachable" })
+        .option('learner', { type: 'boolean', default: false, describe: "Keep it a non-voting learner until 'member promote'" })
         .options({ wait: WAIT, 'dry-run': DRY_RUN })
-        .example('$0 member add store-4 10.0.0.4:7071', 'waits until it votes')
-        .example('$0 member add store-4 10.0.0.4:7071 --learner', 'it gets everything, and has no vote'),
+        .example('$0 member add store-4 10.0.0.4:7071', 'Add store-4 and wait until it is a voter')
+        .example('$0 member add store-4 10.0.0.4:7071 --learner', 'Add store-4 as a non-voting member'),
     (args) =>
       choose(async () => {
         const waits = args.wait && !args.learner;
@@ -55,31 +60,34 @@ const addAdd: Add = (group, voices, choose) => {
           isLearner: args.learner,
           isDryRun: args['dry-run'],
         };
-        return memberAdd({ ...options, waits }, voices);
+        return memberAdd({ ...options, waits }, streams);
       }),
   );
-};
+}
 
-const addPromote: Add = (group, voices, choose) => {
+function addPromote(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'promote <name>',
-    'make a learner that has caught up a voter',
+    'Promote a learner that has caught up to a voter',
     (leaf) =>
-      asLeaf(leaf).positional('name', NAME).option('dry-run', DRY_RUN).example('$0 member promote store-4', 'one that was added with --learner'),
-    (args) => choose(async () => memberPromote({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, voices)),
+      asLeaf(leaf)
+        .positional('name', NAME)
+        .option('dry-run', DRY_RUN)
+        .example('$0 member promote store-4', 'Promote a member that was added with --learner'),
+    (args) => choose(async () => memberPromote({ ...parseConnection(args), name: args.name, isDryRun: args['dry-run'] }, streams)),
   );
-};
+}
 
-const addRemove: Add = (group, voices, choose) => {
+function addRemove(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'remove <name>',
-    'take a StoreSvr out for good; refused (exit code 5) when too few of the rest are active',
+    'Permanently remove a StoreSvr (exit code 5 if too few active voters would remain)',
     (leaf) =>
       asLeaf(leaf)
         .positional('name', NAME)
         .options({ wait: WAIT, yes: YES, 'dry-run': DRY_RUN })
-        .example('$0 member remove store-4', 'asks for the name once more')
-        .example('$0 member remove store-4 --yes', 'in a script'),
+        .example('$0 member remove store-4', 'Remove store-4 after confirmation')
+        .example('$0 member remove store-4 --yes', 'Remove store-4 without confirmation'),
     (args) =>
       choose(async () => {
         const options = {
@@ -88,23 +96,23 @@ const addRemove: Add = (group, voices, choose) => {
           waits: args.wait,
           isDryRun: args['dry-run'],
         };
-        return memberRemove({ ...options, isConfirmed: args.yes }, voices);
+        return memberRemove({ ...options, isConfirmed: args.yes }, streams);
       }),
   );
-};
+}
 
-const addReplace: Add = (group, voices, choose) => {
+function addReplace(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'replace <name> [newname] [addr]',
-    'put new data, or another machine, in the place of a StoreSvr, without a moment of fewer voters',
+    'Replace a StoreSvr or its data without reducing the number of voters',
     (leaf) =>
       asLeaf(leaf)
         .positional('name', NAME)
-        .positional('newname', { type: 'string', describe: 'who takes its place (default: itself, with new data)' })
-        .positional('addr', { type: 'string', describe: "host:port where the new one's 'listen' is reached" })
+        .positional('newname', { type: 'string', describe: 'Name of the replacement (default: the same node with new data)' })
+        .positional('addr', { type: 'string', describe: "The host:port at which the replacement's 'listen' port is reachable" })
         .options({ wait: WAIT, yes: YES, 'dry-run': DRY_RUN })
-        .example('$0 member replace store-2', 'it is quarantined, or runs as a joiner on an empty dataDir')
-        .example('$0 member replace store-2 store-4 10.0.0.4:7071', 'another machine, which runs there and waits'),
+        .example('$0 member replace store-2', 'Rejoin store-2, which is quarantined or waiting to join with an empty dataDir')
+        .example('$0 member replace store-2 store-4 10.0.0.4:7071', 'Replace store-2 with store-4, which is waiting to join'),
     (args) =>
       choose(async () => {
         if ((args.newname === undefined) !== (args.addr === undefined)) {
@@ -118,22 +126,22 @@ const addReplace: Add = (group, voices, choose) => {
           waits: args.wait,
           isDryRun: args['dry-run'],
         };
-        return memberReplace({ ...options, isConfirmed: args.yes }, voices);
+        return memberReplace({ ...options, isConfirmed: args.yes }, streams);
       }),
   );
-};
+}
 
-const addUpdate: Add = (group, voices, choose) => {
+function addUpdate(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
     'update <name>',
-    'change where a StoreSvr is reached; it has to listen there itself',
+    'Update the advertised addresses of a StoreSvr (does not change where it listens)',
     (leaf) =>
       asLeaf(leaf)
         .positional('name', NAME)
-        .option('peer-address', { type: 'string', describe: 'host:port that other StoreSvrs dial', requiresArg: true })
-        .option('address', { type: 'string', describe: 'host:port of its store API', requiresArg: true })
+        .option('peer-address', { type: 'string', describe: 'New host:port for other StoreSvrs', requiresArg: true })
+        .option('address', { type: 'string', describe: 'New host:port of the store API', requiresArg: true })
         .option('dry-run', DRY_RUN)
-        .example('$0 member update store-2 --peer-address 10.0.0.9:7081 --address 10.0.0.9:7071', 'it has moved with its data'),
+        .example('$0 member update store-2 --peer-address 10.0.0.9:7081 --address 10.0.0.9:7071', 'Record that store-2 has moved with its data'),
     (args) =>
       choose(async () => {
         const options = {
@@ -143,98 +151,98 @@ const addUpdate: Add = (group, voices, choose) => {
           address: args.address,
           isDryRun: args['dry-run'],
         };
-        return memberUpdate(options, voices);
+        return memberUpdate(options, streams);
       }),
   );
-};
+}
 
-export type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
+type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
 
-/** `seqctl member list`. Also without a leader: then as the store has it that has applied most. */
-export function memberList(args: ConnectionArgs, voices: Voices): Promise<number> {
-  return withMembers(args, voices, async ({ finder }) => {
+/** `seqctl member list`. Without a leader, it uses the store with the highest applied index. */
+function memberList(args: ConnectionArgs, streams: Streams): Promise<number> {
+  return withSession(args, streams, async ({ finder }) => {
     const stores = await finder.search();
     const best = bestOf(stores);
     if (best === undefined) throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
     const leader = leaderOf(stores);
-    const lines = await Promise.all(
+    const rows = await Promise.all(
       best.store.members.map(async (member) => {
         const status = stores.find(({ address }) => address === member.address)?.status ?? (await finder.statusAt(member.address));
-        return memberLine(member, status, leader?.store.nodeId);
+        return memberRow(member, status, leader?.store.nodeId);
       }),
     );
     const body = {
       clusterId: best.status.clusterId,
-      leader: lines.find(({ role }) => role === 'leader')?.name ?? '',
+      leader: rows.find(({ role }) => role === 'leader')?.name ?? '',
       term: best.store.term,
       appliedIndex: best.store.appliedIndex,
-      members: lines,
+      members: rows,
     };
-    print(voices.output, args.output, { kind: 'MemberList', body, table: renderTable(MEMBER_COLUMNS, lines, args.output) });
-    if (leader === undefined) voices.output.talk(`no store leads: these are the members as ${best.status.name} had them`);
+    print(streams.output, args.output, { kind: 'MemberList', body, table: renderTable(MEMBER_COLUMNS, rows, args.output) });
+    if (leader === undefined) streams.output.talk(`no store leads: showing the members last known to ${best.status.name}`);
     return EXIT.ok;
   });
 }
 
-/** `seqctl member add NAME ADDR`: waits until it votes, unless it is to stay a learner. */
-export function memberAdd(
+/** `seqctl member add NAME ADDR` waits until the member is a voter, unless it is added as a learner. */
+function memberAdd(
   args: MemberArgs & { readonly address: string; readonly isLearner: boolean; readonly waits: boolean },
-  voices: Voices,
+  streams: Streams,
 ): Promise<number> {
   const name = parseName(args.name, 'NAME');
   const address = parseTarget(args.address, 'ADDR');
-  return withMembers(args, voices, async (session) => {
+  return withSession(args, streams, async (session) => {
     const clusterId = await session.clusterId();
-    const joiner = await askJoiner(session, { name, address, clusterId });
-    const isJoiner = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joiner.nodeUuid;
-    const request = { ...joiner, isLearner: args.isLearner, replacesId: 0 };
-    if (args.isDryRun) return printDryRun(voices, args, { command: 'member add', change: addWords(joiner, args.isLearner) });
-    // Repeated, the command takes up where it was.
-    if (!(await session.list()).members.some(isJoiner)) {
+    const joining = await fetchJoiningMember(session, { name, address, clusterId });
+    const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
+    const request = { ...joining, isLearner: args.isLearner, replacesId: 0 };
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member add', change: addText(joining, args.isLearner) });
+    // A repeated command resumes where the previous one stopped.
+    if (!(await session.list()).members.some(isNew)) {
       await session.change(
         (channel, options) => channel.call(Admin.addMember, request, options),
-        (members) => members.some(isJoiner),
+        (members) => members.some(isNew),
       );
     }
-    if (args.waits && !args.isLearner) await session.until(`the promotion of ${name}`, (members) => notYetVoter(members.find(isJoiner), name));
-    return printMember(session, voices, { args, kind: 'MemberAdded', is: isJoiner });
+    if (args.waits && !args.isLearner) await session.until(`the promotion of ${name}`, (members) => promotionProgress(members.find(isNew), name));
+    return printMember(session, streams, { args, kind: 'MemberAdded', is: isNew });
   });
 }
 
 /** `seqctl member promote NAME`. */
-export function memberPromote(args: MemberArgs, voices: Voices): Promise<number> {
+function memberPromote(args: MemberArgs, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
-  return withMembers(args, voices, async (session) => {
-    const isIt = (member: StoreMember): boolean => member.name === name;
-    if (args.isDryRun) return printDryRun(voices, args, { command: 'member promote', change: promoteWords(await session.member(name)) });
+  return withSession(args, streams, async (session) => {
+    const isTarget = (member: StoreMember): boolean => member.name === name;
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member promote', change: promoteText(await session.member(name)) });
     await session.change(
       (channel, options) => channel.call(Admin.promoteMember, { name }, options),
-      (members) => members.find(isIt)?.role === 'voter',
+      (members) => members.find(isTarget)?.role === 'voter',
     );
-    return printMember(session, voices, { args, kind: 'MemberPromoted', is: isIt });
+    return printMember(session, streams, { args, kind: 'MemberPromoted', is: isTarget });
   });
 }
 
-/** `seqctl member remove NAME`: waits until it is out. */
-export function memberRemove(args: MemberArgs & { readonly waits: boolean; readonly isConfirmed: boolean }, voices: Voices): Promise<number> {
+/** `seqctl member remove NAME` waits until the member has left. */
+function memberRemove(args: MemberArgs & { readonly waits: boolean; readonly isConfirmed: boolean }, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
-  return withMembers(args, voices, async (session) => {
+  return withSession(args, streams, async (session) => {
     const { id, nodeUuid } = await session.member(name);
-    const consequence = `this removes ${name} (id ${id}) for good: its data directory never counts again, and its process ends`;
-    if (args.isDryRun) return printDryRun(voices, args, { command: 'member remove', change: consequence });
-    await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
-    const isOut = (members: readonly StoreMember[]): boolean => members.every((member) => member.id !== id);
-    await session.change((channel, options) => channel.call(Admin.removeMember, { name }, options), isOut);
-    if (args.waits) await session.until(`the removal of ${name}`, (members) => (isOut(members) ? undefined : `${name} is still leaving`));
-    print(voices.output, args.output, { kind: 'MemberRemoved', body: { member: { name, id, nodeUuid } }, table: `${name} (id ${id}) is removed\n` });
+    const consequence = `this permanently removes ${name} (id ${id}): its process exits, and its data directory cannot be used again`;
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
+    await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+    const isRemoved = (members: readonly StoreMember[]): boolean => members.every((member) => member.id !== id);
+    await session.change((channel, options) => channel.call(Admin.removeMember, { name }, options), isRemoved);
+    if (args.waits) await session.until(`the removal of ${name}`, (members) => (isRemoved(members) ? undefined : `${name} is still leaving`));
+    print(streams.output, args.output, { kind: 'MemberRemoved', body: { member: { name, id, nodeUuid } }, table: `${name} (id ${id}) is removed\n` });
     return EXIT.ok;
   });
 }
 
-/** `seqctl member update NAME`: where it is reached; its process has to listen there already, or soon. */
-export function memberUpdate(
+/** `seqctl member update NAME` changes the advertised addresses. The operator must make the store listen there. */
+function memberUpdate(
   args: MemberArgs & { readonly peerAddress: string | undefined; readonly address: string | undefined },
-  voices: Voices,
+  streams: Streams,
 ): Promise<number> {
   const name = parseName(args.name, 'NAME');
   const peerAddress = args.peerAddress === undefined ? '' : parseTarget(args.peerAddress, '--peer-address');
@@ -242,76 +250,79 @@ export function memberUpdate(
   if (peerAddress === '' && address === '') {
     throw new SeqError('INVALID_ARGUMENT', 'an update needs --peer-address or --address, got neither');
   }
-  return withMembers(args, voices, async (session) => {
-    const isIt = (member: StoreMember): boolean => member.name === name;
-    const isSo = (member: StoreMember | undefined): boolean =>
+  return withSession(args, streams, async (session) => {
+    const isTarget = (member: StoreMember): boolean => member.name === name;
+    const isUpdated = (member: StoreMember | undefined): boolean =>
       (peerAddress === '' || member?.peerAddress === peerAddress) && (address === '' || member?.address === address);
     if (args.isDryRun)
-      return printDryRun(voices, args, { command: 'member update', change: updateWords(await session.member(name), { peerAddress, address }) });
+      return printDryRun(streams, args, { command: 'member update', change: updateText(await session.member(name), { peerAddress, address }) });
     await session.change(
       (channel, options) => channel.call(Admin.updateMember, { name, peerAddress, address }, options),
-      (members) => isSo(members.find(isIt)),
+      (members) => isUpdated(members.find(isTarget)),
     );
-    return printMember(session, voices, { args, kind: 'MemberUpdated', is: isIt });
+    return printMember(session, streams, { args, kind: 'MemberUpdated', is: isTarget });
   });
 }
 
-function addWords({ name, id, address }: Joiner, isLearner: boolean): string {
+function addText({ name, id, address }: JoiningMember, isLearner: boolean): string {
   const then = isLearner ? 'it stays a learner until it is promoted' : 'it becomes a voter once it has caught up';
   return `this adds ${name} (id ${id}) at ${address}: ${then}`;
 }
 
-function promoteWords({ name, id, role, lag }: StoreMember): string {
+function promoteText({ name, id, role, lag }: StoreMember): string {
   if (role !== 'learner') return `nothing changes: ${name} (id ${id}) is a ${role}`;
   return `this makes ${name} (id ${id}) a voter; it is ${lag < 0n ? 'not known how far' : `${lag} entries`} behind`;
 }
 
-function updateWords(before: StoreMember, { peerAddress, address }: { readonly peerAddress: string; readonly address: string }): string {
+function updateText(before: StoreMember, { peerAddress, address }: { readonly peerAddress: string; readonly address: string }): string {
   const parts = [
     ...(peerAddress === '' ? [] : [`its peer address from ${before.peerAddress} to ${peerAddress}`]),
     ...(address === '' ? [] : [`its address from ${before.address} to ${address}`]),
   ];
-  return `this changes of ${before.name} (id ${before.id}) ${parts.join(' and ')}`;
+  return `this updates ${before.name} (id ${before.id}), changing ${parts.join(' and ')}`;
 }
 
-/** What keeps a member from being a voter, for people; undefined: nothing. */
-export function notYetVoter(member: StoreMember | undefined, name: string): string | undefined {
+/** Describes why a member is not a voter yet. Returns `undefined` if it is one. */
+function promotionProgress(member: StoreMember | undefined, name: string): string | undefined {
   if (member === undefined) return `${name} is not in the list of members`;
   if (member.role === 'voter') return undefined;
-  if (!member.isActive) return `${name} is a ${member.role}, and the leader does not hear it`;
+  if (!member.isActive) return `${name} is a ${member.role} and does not respond to the leader`;
   return `${name} is a ${member.role}${member.lag < 0n ? '' : `, ${member.lag} entries behind`}`;
 }
 
-/** `host:port` that others can dial. Throws INVALID_ARGUMENT. */
-export function parseTarget(text: string, what: string): string {
+/** Validates a dialable `host:port`. Throws INVALID_ARGUMENT. */
+function parseTarget(text: string, what: string): string {
   if (splitAddress(text).port === 0 || isWildcard(text)) {
     throw new SeqError('INVALID_ARGUMENT', `${what} is host:port that others can dial, got '${text}'`);
   }
   return text;
 }
 
-/** The member as it is now, confirmed. */
-export async function printMember(
-  session: MemberSession,
-  { output }: Voices,
+/** Prints a member from the quorum-confirmed list. */
+async function printMember(
+  session: StoreSession,
+  { output }: Streams,
   what: { readonly args: ConnectionArgs; readonly kind: string; readonly is: (member: StoreMember) => boolean },
 ): Promise<number> {
   const { members, leaderId } = await session.list();
   const found = members.filter(what.is);
-  const lines = await Promise.all(found.map(async (member) => memberLine(member, await session.finder.statusAt(member.address), leaderId)));
-  print(output, what.args.output, { kind: what.kind, body: { member: lines[0] }, table: renderTable(MEMBER_COLUMNS, lines, what.args.output) });
+  const rows = await Promise.all(found.map(async (member) => memberRow(member, await session.finder.statusAt(member.address), leaderId)));
+  print(output, what.args.output, { kind: what.kind, body: { member: rows[0] }, table: renderTable(MEMBER_COLUMNS, rows, what.args.output) });
   return EXIT.ok;
 }
 
-/** One line of `seqctl member list`. What is not known is undefined, and absent in JSON. */
-export interface MemberLine {
+/** One row of `seqctl member list`. Unknown values are `undefined` and omitted from JSON. */
+interface MemberRow {
   readonly name: string;
   readonly id: number;
   /** leader, voter, learner or leaving. */
   readonly role: string;
   /**
-   * up; down: it answers neither the leader nor this tool; unheard: it answers this tool and not the leader; unreachable:
-   * the other way round; quarantined; replaced: another data directory answers at its address.
+   * 'up', 'quarantined', or:
+   * - down: responds to neither the leader nor this tool.
+   * - unheard: responds to this tool but not to the leader.
+   * - unreachable: responds to the leader but not to this tool.
+   * - replaced: the node at its address has a different data directory.
    */
   readonly state: string;
   readonly matchIndex: bigint | undefined;
@@ -321,14 +332,11 @@ export interface MemberLine {
   readonly nodeUuid: string;
   readonly wantsVote: boolean;
   readonly replacesId: number | undefined;
-  /** Why it is quarantined. */
+  /** The reason for a quarantine. */
   readonly reason: string | undefined;
 }
 
-/** The first digits of a uuid tell directories of one set apart. */
-const UUID_SHOWN = 8;
-
-export const MEMBER_COLUMNS: readonly Column<MemberLine>[] = [
+const MEMBER_COLUMNS: readonly Column<MemberRow>[] = [
   { title: 'NAME', cell: ({ name }) => name },
   { title: 'ID', cell: ({ id }) => String(id) },
   { title: 'ROLE', cell: ({ role }) => role },
@@ -344,8 +352,8 @@ export const MEMBER_COLUMNS: readonly Column<MemberLine>[] = [
   { title: 'REASON', isWide: true, cell: ({ reason }) => reason ?? '' },
 ];
 
-/** A member as the list has it, beside what answered at its address. `leaderId` undefined: nobody leads, so nobody knows who is heard. Pure. */
-export function memberLine(member: StoreMember, status: GetStatusResponse | undefined, leaderId: number | undefined): MemberLine {
+/** Combines a member with the status from its address. `leaderId` is `undefined` if there is no leader. */
+function memberRow(member: StoreMember, status: GetStatusResponse | undefined, leaderId: number | undefined): MemberRow {
   const { id, name, peerAddress, address, nodeUuid, wantsVote, matchIndex, lag, replacesId } = member;
   const store = status?.role?.$case === 'store' ? status.role.value : undefined;
   return {
@@ -356,7 +364,7 @@ export function memberLine(member: StoreMember, status: GetStatusResponse | unde
       member,
       answers: status !== undefined,
       store,
-      isHeard: leaderId === undefined ? undefined : id === leaderId || member.isActive,
+      isActive: leaderId === undefined ? undefined : id === leaderId || member.isActive,
     }),
     matchIndex: matchIndex === 0n ? undefined : matchIndex,
     lag: lag < 0n ? undefined : lag,
@@ -377,56 +385,54 @@ function stateOf(facts: {
   readonly member: StoreMember;
   readonly answers: boolean;
   readonly store: { readonly nodeUuid: string; readonly quarantine?: object | undefined } | undefined;
-  readonly isHeard: boolean | undefined;
+  readonly isActive: boolean | undefined;
 }): string {
-  const { member, answers, store, isHeard } = facts;
-  if (!answers) return isHeard === true ? 'unreachable' : 'down';
-  // One whose identity cannot be read is still the node of that address.
+  const { member, answers, store, isActive } = facts;
+  if (!answers) return isActive === true ? 'unreachable' : 'down';
+  // A store that cannot read its identity is assumed to be the member at that address.
   if (store?.quarantine !== undefined && (store.nodeUuid === '' || store.nodeUuid === member.nodeUuid)) return 'quarantined';
   if (store === undefined || (member.nodeUuid !== '' && store.nodeUuid !== member.nodeUuid)) return 'replaced';
-  return isHeard === false ? 'unheard' : 'up';
+  return isActive === false ? 'unheard' : 'up';
 }
 
-/** Between two looks at a node that comes up as a joiner, in ms. */
-const LOOK_EVERY_MS = 250;
-
-export interface ReplaceArgs extends MemberArgs {
-  /** Another machine takes its place. Undefined: the same one, with new data. */
+interface ReplaceArgs extends MemberArgs {
+  /** The replacement machine. `undefined` if the same node rejoins with new data. */
   readonly by: { readonly name: string; readonly address: string } | undefined;
   readonly waits: boolean;
   readonly isConfirmed: boolean;
 }
 
 /**
- * `seqctl member replace NAME [NEWNAME ADDR]`: the new one joins as a learner, catches up, and in one change becomes a
- * voter while the old one leaves. Until then the old one counts, if it still can. Repeated, it takes up where it was.
+ * `seqctl member replace NAME [NEWNAME ADDR]`. The new member joins as a learner and catches up. One configuration
+ * change then promotes it and removes the old member, which keeps its vote until then. A repeated command resumes where
+ * the previous one stopped.
  */
-export function memberReplace(args: ReplaceArgs, voices: Voices): Promise<number> {
+function memberReplace(args: ReplaceArgs, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
   const by = args.by === undefined ? undefined : { name: parseName(args.by.name, 'NEWNAME'), address: parseTarget(args.by.address, 'ADDR') };
-  return withMembers(args, voices, async (session) => {
+  return withSession(args, streams, async (session) => {
     const clusterId = await session.clusterId();
     const { members } = await session.list();
-    const begun = members.find((member) => member.replacesId !== 0 && isReplacing(member, { name, by: by?.name }, members));
-    const old = begun === undefined ? await session.member(name) : members.find(({ id }) => id === begun.replacesId);
+    const inProgress = members.find((member) => member.replacesId !== 0 && isReplacing(member, { name, by: by?.name }, members));
+    const old = inProgress === undefined ? await session.member(name) : members.find(({ id }) => id === inProgress.replacesId);
     if (old === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${name}`);
     if (args.isDryRun)
-      return printDryRun(voices, args, { command: 'member replace', change: await replaceWords(session, { old, by, clusterId, begun }) });
-    const joiner = begun ?? (await joinerFor(session, { old, by, clusterId, args, voices }));
-    const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joiner.nodeUuid;
-    if (begun === undefined) {
-      const request = { ...joiner, clusterId, isLearner: false, replacesId: old.id };
+      return printDryRun(streams, args, { command: 'member replace', change: await replaceText(session, { old, by, clusterId, inProgress }) });
+    const joining = inProgress ?? (await prepareReplacement(session, { old, by, clusterId, args, streams }));
+    const isNew = ({ nodeUuid }: StoreMember): boolean => nodeUuid === joining.nodeUuid;
+    if (inProgress === undefined) {
+      const request = { ...joining, clusterId, isLearner: false, replacesId: old.id };
       await session.change(
         (channel, options) => channel.call(Admin.addMember, request, options),
         (now) => now.some(isNew),
       );
     }
-    if (args.waits) await session.until(`the replacement of ${name}`, (now) => notYetReplaced(now, { old, isNew, joiner }));
-    return printMember(session, voices, { args, kind: 'MemberReplaced', is: isNew });
+    if (args.waits) await session.until(`the replacement of ${name}`, (now) => replacementProgress(now, { old, isNew, joining }));
+    return printMember(session, streams, { args, kind: 'MemberReplaced', is: isNew });
   });
 }
 
-/** Is it the one that an earlier run of this very command has added? */
+/** Whether an earlier invocation of the same command added this member. */
 function isReplacing(
   member: StoreMember,
   names: { readonly name: string; readonly by: string | undefined },
@@ -436,65 +442,69 @@ function isReplacing(
   return old?.name === names.name && member.name === (names.by ?? names.name);
 }
 
-function notYetReplaced(
+function replacementProgress(
   members: readonly StoreMember[],
-  { old, isNew, joiner }: { readonly old: StoreMember; readonly isNew: (member: StoreMember) => boolean; readonly joiner: Pick<Joiner, 'name'> },
+  {
+    old,
+    isNew,
+    joining,
+  }: { readonly old: StoreMember; readonly isNew: (member: StoreMember) => boolean; readonly joining: Pick<JoiningMember, 'name'> },
 ): string | undefined {
-  const word = notYetVoter(members.find(isNew), joiner.name);
+  const word = promotionProgress(members.find(isNew), joining.name);
   if (word !== undefined) return word;
   return members.some(({ id }) => id === old.id) ? `${old.name} (id ${old.id}) is still leaving` : undefined;
 }
 
-interface Wanted {
+interface Replacement {
   readonly old: StoreMember;
   readonly by: { readonly name: string; readonly address: string } | undefined;
   readonly clusterId: string;
   readonly args: ReplaceArgs;
-  readonly voices: Voices;
+  readonly streams: Streams;
 }
 
-/** What it would come to, as far as it can be asked. Throws what would be refused. */
-async function replaceWords(
-  session: MemberSession,
-  { old, by, clusterId, begun }: Pick<Wanted, 'old' | 'by' | 'clusterId'> & { readonly begun: StoreMember | undefined },
+/** Describes the replacement for --dry-run. Throws if a precondition fails. */
+async function replaceText(
+  session: StoreSession,
+  { old, by, clusterId, inProgress }: Pick<Replacement, 'old' | 'by' | 'clusterId'> & { readonly inProgress: StoreMember | undefined },
 ): Promise<string> {
-  if (begun !== undefined) return `this waits for ${begun.name} (id ${begun.id}), which is on its way into the place of ${old.name} already`;
-  if (by === undefined) return consequenceOf(old, await oldOwn(session, { old, clusterId }));
-  await askJoiner(session, { ...by, clusterId });
-  return byWords(old, by.name);
+  if (inProgress !== undefined) return `this waits for ${inProgress.name} (id ${inProgress.id}), which is already replacing ${old.name}`;
+  if (by === undefined) return consequenceOf(old, await requireReplaceable(session, { old, clusterId }));
+  await fetchJoiningMember(session, { ...by, clusterId });
+  return replaceByText(old, by.name);
 }
 
-function byWords({ name, id }: StoreMember, by: string): string {
-  return `this replaces ${name} (id ${id}) by ${by}: the data of ${name} never counts again, and its process ends`;
+function replaceByText({ name, id }: StoreMember, by: string): string {
+  return `this replaces ${name} (id ${id}) with ${by}: ${name} exits, and its data cannot be used again`;
 }
 
 function consequenceOf({ name, id, address }: StoreMember, { quarantine }: StoreStatus): string {
   if (quarantine === undefined)
-    return `this replaces the old data of ${name} (id ${id}) by the new data directory that runs at ${address}; the old never counts again`;
-  return `${name} (id ${id}) is quarantined: ${quarantine.reason}. This puts its data aside and lets it join with none`;
+    return `this replaces the old data of ${name} (id ${id}) with the new data directory at ${address}; the old data cannot be used again`;
+  return `${name} (id ${id}) is quarantined: ${quarantine.reason}. This moves its data aside and lets it rejoin empty`;
 }
 
-/** The store that takes the place: it runs and waits to be added when this resolves, and the user means it. */
-async function joinerFor(session: MemberSession, { old, by, clusterId, args, voices }: Wanted): Promise<Joiner> {
+/** Asks for confirmation, and resolves once the replacement store is running and waiting to be added. */
+async function prepareReplacement(session: StoreSession, { old, by, clusterId, args, streams }: Replacement): Promise<JoiningMember> {
   const { isConfirmed } = args;
   if (by !== undefined) {
-    const joiner = await askJoiner(session, { ...by, clusterId });
-    await confirm({ consequence: byWords(old, by.name), word: old.name, isConfirmed, flag: '--yes' }, voices);
-    return joiner;
+    const joining = await fetchJoiningMember(session, { ...by, clusterId });
+    await confirm({ consequence: replaceByText(old, by.name), word: old.name, isConfirmed, flag: '--yes' }, streams);
+    return joining;
   }
-  const store = await oldOwn(session, { old, clusterId });
-  await confirm({ consequence: consequenceOf(old, store), word: old.name, isConfirmed, flag: '--yes' }, voices);
+  const store = await requireReplaceable(session, { old, clusterId });
+  await confirm({ consequence: consequenceOf(old, store), word: old.name, isConfirmed, flag: '--yes' }, streams);
   if (store.quarantine !== undefined) {
     const request = { clusterId, nodeUuid: store.nodeUuid };
     const { movedTo } = await session.finder.callAt(old.address, (channel, options) => channel.call(Admin.rejoin, request, options));
     session.progress(`the old data of ${old.name} is in ${movedTo} there`);
-    await comesUp(session, old);
+    await waitUntilJoining(session, old);
   }
-  return askJoiner(session, { name: old.name, address: old.address, clusterId });
+  return fetchJoiningMember(session, { name: old.name, address: old.address, clusterId });
 }
 
-/** What answers in the place of the old one. Throws with what to do unless it is quarantined, or has new data. */
-async function oldOwn(session: MemberSession, { old, clusterId }: Pick<Wanted, 'old' | 'clusterId'>): Promise<StoreStatus> {
+/** Returns the status of the store at the old member's address. Throws unless it is quarantined or has new data. */
+async function requireReplaceable(session: StoreSession, { old, clusterId }: Pick<Replacement, 'old' | 'clusterId'>): Promise<StoreStatus> {
   const { name, address } = old;
   const elsewhere = `to let another machine take its place: 'seqctl member replace ${name} NEWNAME ADDR'`;
   let why = '';
@@ -511,13 +521,13 @@ async function oldOwn(session: MemberSession, { old, clusterId }: Pick<Wanted, '
   const store = storeOf(status, address);
   requireSameCluster(status, { address, clusterId });
   if (store.quarantine === undefined && store.nodeUuid === old.nodeUuid) {
-    throw new SeqError('INVALID_ARGUMENT', `${name} at ${address} is no case for it: its data is sound, and it is a ${store.standing}; ${elsewhere}`);
+    throw new SeqError('INVALID_ARGUMENT', `${name} at ${address} needs no new data: its data is sound, and it is a ${store.standing}; ${elsewhere}`);
   }
   return store;
 }
 
-/** Until the node that put its data aside answers as a joiner. */
-async function comesUp(session: MemberSession, { name, address }: StoreMember): Promise<void> {
+/** Waits until the store that moved its data aside is ready to join. */
+async function waitUntilJoining(session: StoreSession, { name, address }: StoreMember): Promise<void> {
   let word = `${name} does not answer yet`;
   while (session.finder.leftMs > 0) {
     const status = await session.finder.statusAt(address, (reason) => {
@@ -529,13 +539,13 @@ async function comesUp(session: MemberSession, { name, address }: StoreMember): 
       word = `${name} is ${standing}`;
     }
     session.progress(word);
-    await session.finder.pause(LOOK_EVERY_MS);
+    await session.finder.pause(POLL_EVERY_MS);
   }
   throw new SeqError('TIMEOUT', `its data is put aside, but ${word}; run the command again once it is up`, { definite: true });
 }
 
-/** A store that runs and waits to be added. */
-export interface Joiner {
+/** A running store that is waiting to be added. */
+interface JoiningMember {
   readonly clusterId: string;
   readonly id: number;
   readonly name: string;
@@ -545,14 +555,14 @@ export interface Joiner {
 }
 
 /**
- * Asks the store at `address` who it is. Throws INVALID_ARGUMENT or UNAVAILABLE, with what to do, unless it is a joiner
- * of that name and cluster; one that is a member already passes, for a command may be repeated.
+ * Fetches the identity of the store at `address`. Throws INVALID_ARGUMENT or UNAVAILABLE unless it is ready to join
+ * with the expected name and cluster. An existing member is accepted, so that the command can be repeated.
  */
-export async function askJoiner(
-  session: MemberSession,
-  wanted: { readonly name: string; readonly address: string; readonly clusterId: string },
-): Promise<Joiner> {
-  const { name, address } = wanted;
+async function fetchJoiningMember(
+  session: StoreSession,
+  expected: { readonly name: string; readonly address: string; readonly clusterId: string },
+): Promise<JoiningMember> {
+  const { name, address } = expected;
   let why = '';
   const status = await session.finder.statusAt(address, (reason) => {
     why = reason;
@@ -563,28 +573,25 @@ export async function askJoiner(
     });
   }
   const store = storeOf(status, address);
-  requireSameCluster(status, wanted);
+  requireSameCluster(status, expected);
   if (status.name !== name) {
     throw new SeqError(
       'INVALID_ARGUMENT',
       `the store at ${address} is called ${status.name}, not ${name}: give its own name, or change 'name' in its config`,
     );
   }
-  refuseUnfit(store, wanted);
+  requireJoinable(store, expected);
   const { nodeId, nodeUuid, peerAddress } = store;
-  // Its own word on how others reach it counts, not how this tool did.
+  // Use the address that the store advertises, not the one that this tool dialled.
   return { clusterId: status.clusterId, id: nodeId, name, nodeUuid, peerAddress, address: store.address };
 }
 
-export function storeOf(status: GetStatusResponse, address: string): StoreStatus {
+function storeOf(status: GetStatusResponse, address: string): StoreStatus {
   if (status.role?.$case === 'store') return status.role.value;
   throw new SeqError('INVALID_ARGUMENT', `${status.name} at ${address} is an AllocSvr: members are StoreSvrs, so give the 'listen' address of one`);
 }
 
-export function requireSameCluster(
-  status: GetStatusResponse,
-  { address, clusterId }: { readonly address: string; readonly clusterId: string },
-): void {
+function requireSameCluster(status: GetStatusResponse, { address, clusterId }: { readonly address: string; readonly clusterId: string }): void {
   if (status.clusterId === clusterId) return;
   throw new SeqError(
     'INVALID_ARGUMENT',
@@ -592,7 +599,7 @@ export function requireSameCluster(
   );
 }
 
-function refuseUnfit({ standing, quarantine }: StoreStatus, { name, address }: { readonly name: string; readonly address: string }): void {
+function requireJoinable({ standing, quarantine }: StoreStatus, { name, address }: { readonly name: string; readonly address: string }): void {
   if (quarantine !== undefined) {
     throw new SeqError(
       'INVALID_ARGUMENT',

@@ -7,71 +7,81 @@ import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, parseUid } from '../../model/ids.js';
 import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
 import { quietGrpc } from '../../rpc/server/server.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, parseConnection, parseWhole } from '../connection.js';
-import { wireOf } from '../dial.js';
-import { knock } from '../inspect.js';
-import { type Format, isForPeople, type Output, print, printOneOfMany } from '../output.js';
-import type { Voices } from '../terminal.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { CONNECTION_OPTIONS, type ConnectionArgs, type ConnectionFlags, parseConnection, parseInteger } from '../connection.js';
+import { transportOf } from '../dial.js';
+import { probe } from '../inspect.js';
+import { type Format, isHumanReadable, type Output, print, printStreamed } from '../output.js';
+import type { Streams } from '../terminal.js';
 
-/** Often enough for people; a call each. */
-const LOOK_EVERY_MIN_MS = 50;
-const UID = { type: 'string', demandOption: true, describe: 'the user key, a whole number in [0, 2^64)' } as const;
+/** Each poll costs a call, and a reader gains nothing from faster updates. */
+const POLL_EVERY_MIN_MS = 50;
+const UID = { type: 'string', demandOption: true, describe: 'User ID, an integer in [0, 2^64)' } as const;
+
+/** The timeout for one poll, unless the command has less time left. */
+const POLL_LIMIT_MS = 5_000;
 
 /** `seqctl seq ...` */
-export function addSeq(program: Argv, { output }: Voices, choose: Choose): void {
-  program.command('seq', 'take and read numbers', (group) =>
-    group
-      .options(CONNECTION_OPTIONS)
-      .demandCommand(1, needOf('seq'))
-      .command(
-        'next <uid>',
-        'take the next number of a uid, or a range of them',
-        (leaf) =>
-          asLeaf(leaf)
-            .positional('uid', UID)
-            .option('count', { alias: 'n', type: 'string', describe: 'how many neighbouring numbers', requiresArg: true })
-            .example('$0 seq next 42', 'prints one number')
-            .example('$0 seq next 42 -n 100 -o json', 'takes a hundred; JSON has "first" and "last"'),
-        (args) => choose(async () => seqNext({ ...parseConnection(args), uid: args.uid, count: args.count }, output)),
-      )
-      .command(
-        'current <uid>',
-        'read the last number handed out for a uid',
-        (leaf) => asLeaf(leaf).positional('uid', UID).example('$0 seq current 42', 'hands nothing out'),
-        (args) => choose(async () => seqCurrent({ ...parseConnection(args), uid: args.uid }, output)),
-      )
-      .command(
-        'tail <uid>',
-        'follow a uid: its last number now, and each time it is seen to have grown, until Ctrl-C or --timeout',
-        (leaf) =>
-          asLeaf(leaf)
-            .positional('uid', UID)
-            .option('every', {
-              type: 'string',
-              default: '500ms',
-              describe: 'how often to look; what comes between two looks is one step',
-              requiresArg: true,
-            })
-            .option('count', { alias: 'n', type: 'string', describe: 'end after so many lines', requiresArg: true })
-            .example('$0 seq tail 42', 'hands nothing out')
-            .example('$0 seq tail 42 -n 10 --timeout 1m -o json', 'one object a line, at most ten of them, for a minute at most'),
-        (args) =>
-          choose(async () => {
-            const everyMs = parseDurationMs(args.every);
-            if (everyMs < LOOK_EVERY_MIN_MS)
-              throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${LOOK_EVERY_MIN_MS}ms, got ${args.every}`);
-            const count = args.count === undefined ? undefined : parseWhole('--count', args.count);
-            if (count !== undefined && count < 1) throw new SeqError('INVALID_ARGUMENT', `--count must be at least 1, got ${count}`);
-            return seqTail({ ...parseConnection(args), uid: args.uid, everyMs, count }, output);
-          }),
-      )
-      .example('$0 seq next 42', 'take a number for uid 42'),
+export function seqCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((command) => {
+    const group = command.options(CONNECTION_OPTIONS);
+    for (const add of [addNext, addCurrent, addTail]) add(group, streams, choose);
+    return group.example('$0 seq next 42', 'Allocate a number for uid 42');
+  });
+}
+
+function addNext(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'next <uid>',
+    'Allocate the next number, or a range of numbers, for a uid',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('uid', UID)
+        .option('count', { alias: 'n', type: 'string', describe: 'How many consecutive numbers to allocate', requiresArg: true })
+        .example('$0 seq next 42', 'Allocate one number')
+        .example('$0 seq next 42 -n 100 -o json', 'Allocate 100 numbers and print "first" and "last" as JSON'),
+    (args) => choose(async () => seqNext({ ...parseConnection(args), uid: args.uid, count: args.count }, output)),
   );
 }
 
-/** `seqctl seq next UID [-n N]`: prints a number, or `first..last`. In JSON `seq` is the last number handed out. */
-export async function seqNext(args: ConnectionArgs & { readonly uid: string; readonly count: string | undefined }, output: Output): Promise<number> {
+function addCurrent(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'current <uid>',
+    'Show the last number allocated for a uid',
+    (leaf) => asLeaf(leaf).positional('uid', UID).example('$0 seq current 42', 'Read the last number of uid 42 without allocating one'),
+    (args) => choose(async () => seqCurrent({ ...parseConnection(args), uid: args.uid }, output)),
+  );
+}
+
+function addTail(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'tail <uid>',
+    'Print the last number of a uid whenever it grows, until Ctrl-C or --timeout',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('uid', UID)
+        .option('every', {
+          type: 'string',
+          default: '500ms',
+          describe: 'Polling interval; values between two polls are not shown',
+          requiresArg: true,
+        })
+        .option('count', { alias: 'n', type: 'string', describe: 'Exit after this many lines', requiresArg: true })
+        .example('$0 seq tail 42', 'Follow uid 42 without allocating numbers')
+        .example('$0 seq tail 42 -n 10 --timeout 1m -o json', 'Print up to 10 JSON lines within one minute'),
+    (args) =>
+      choose(async () => {
+        const everyMs = parseDurationMs(args.every);
+        if (everyMs < POLL_EVERY_MIN_MS) throw new SeqError('INVALID_ARGUMENT', `--every must be at least ${POLL_EVERY_MIN_MS}ms, got ${args.every}`);
+        const count = args.count === undefined ? undefined : parseInteger('--count', args.count);
+        if (count !== undefined && count < 1) throw new SeqError('INVALID_ARGUMENT', `--count must be at least 1, got ${count}`);
+        return seqTail({ ...parseConnection(args), uid: args.uid, everyMs, count }, output);
+      }),
+  );
+}
+
+/** `seqctl seq next UID [-n N]` prints a number or `first..last`. In JSON, `seq` is the last number allocated. */
+async function seqNext(args: ConnectionArgs & { readonly uid: string; readonly count: string | undefined }, output: Output): Promise<number> {
   const uid = parseUid(args.uid);
   const count = args.count === undefined ? undefined : parseCountText(args.count);
   await using client = await connect(args);
@@ -85,41 +95,38 @@ export async function seqNext(args: ConnectionArgs & { readonly uid: string; rea
   return EXIT.ok;
 }
 
-/** `seqctl seq current UID`: the last number handed out, without handing one out. */
-export async function seqCurrent(args: ConnectionArgs & { readonly uid: string }, output: Output): Promise<number> {
+/** `seqctl seq current UID` prints the last allocated number without allocating one. */
+async function seqCurrent(args: ConnectionArgs & { readonly uid: string }, output: Output): Promise<number> {
   const uid = parseUid(args.uid);
   await using client = await connect(args);
   const { seq, exact } = await client.current(uid);
   print(output, args.output, { kind: 'CurrentSequence', body: { uid, seq, exact }, table: `${seq}\n` });
-  if (!exact && isForPeople(args.output)) output.talk('an upper bound: nothing was handed out for this uid since its section changed hands');
+  if (!exact && isHumanReadable(args.output)) output.talk('an upper bound: nothing was handed out for this uid since its section changed hands');
   return EXIT.ok;
 }
 
-/** A client for one command. */
+/** Connects a client for the duration of one command. */
 export async function connect(args: ConnectionArgs): Promise<SeqClient> {
   quietGrpc();
-  await knock(args, systemClock);
-  return SeqClient.connect({ endpoints: args.endpoints, timeoutMs: args.timeoutMs, wire: wireOf(args) });
+  await probe(args, systemClock);
+  return SeqClient.connect({ endpoints: args.endpoints, timeoutMs: args.timeoutMs, wire: transportOf(args) });
 }
 
 function parseCountText(text: string): number {
   return parseCount(/^-?\d{1,15}$/.test(text) ? Number(text) : text, RANGE_COUNT_MAX);
 }
 
-/** One look may take so long, in ms, and no longer than what is left of the command's time. */
-const LOOK_LIMIT_MS = 5_000;
-
-export interface TailOptions {
+interface TailOptions {
   readonly everyMs: number;
-  /** Lines to print at most. Undefined: no limit. */
+  /** The maximum number of lines to print. `undefined` if there is no limit. */
   readonly count: number | undefined;
-  /** By the clock's nowMs(). Infinity: until the process is ended. */
+  /** The deadline in terms of clock.nowMs(), or Infinity. */
   readonly endMs: number;
   readonly format: Format;
 }
 
-/** `seqctl seq tail UID`: without --timeout, until Ctrl-C. */
-export async function seqTail(
+/** `seqctl seq tail UID` runs until --timeout or Ctrl-C. */
+async function seqTail(
   args: ConnectionArgs & { readonly uid: string; readonly everyMs: number; readonly count: number | undefined },
   output: Output,
 ): Promise<number> {
@@ -133,31 +140,31 @@ export async function seqTail(
   );
 }
 
-/** Prints the last number, and again each time it has grown. An outage is told once, and waited out. */
+/** Prints the last number whenever it grows. Reports an outage once and keeps polling. */
 export async function tail(
   uid: bigint,
-  world: { readonly current: (timeoutMs: number) => Promise<CurrentSeq>; readonly clock: Clock; readonly output: Output },
+  dependencies: { readonly current: (timeoutMs: number) => Promise<CurrentSeq>; readonly clock: Clock; readonly output: Output },
   { everyMs, count = Number.POSITIVE_INFINITY, endMs, format }: TailOptions,
 ): Promise<number> {
-  const { clock, output } = world;
+  const { clock, output } = dependencies;
   let printed = 0;
   let last: bigint | undefined;
-  let lastWord = '';
+  let lastCode = '';
   while (printed < count) {
     try {
-      const { seq, exact } = await world.current(Math.max(1, Math.min(LOOK_LIMIT_MS, endMs - clock.nowMs())));
-      lastWord = '';
+      const { seq, exact } = await dependencies.current(Math.max(1, Math.min(POLL_LIMIT_MS, endMs - clock.nowMs())));
+      lastCode = '';
       if (last === undefined || seq > last) {
         last = seq;
         printed += 1;
         const time = isoTime(clock.wallMs());
         const wide = `${time}   ${seq}${exact ? '' : '   (an upper bound)'}\n`;
-        printOneOfMany(output, format, { kind: 'CurrentSequence', body: { uid, seq, exact, time }, table: format === 'wide' ? wide : `${seq}\n` });
+        printStreamed(output, format, { kind: 'CurrentSequence', body: { uid, seq, exact, time }, table: format === 'wide' ? wide : `${seq}\n` });
       }
     } catch (error) {
       if (!SeqError.is(error) || !error.retryable) throw error;
-      if (error.code !== lastWord) output.talk(`${headline(error)}; still looking`);
-      lastWord = error.code;
+      if (error.code !== lastCode) output.talk(`${headline(error)}; retrying`);
+      lastCode = error.code;
     }
     if (printed >= count || clock.nowMs() + everyMs >= endMs) break;
     await sleep(clock, everyMs);

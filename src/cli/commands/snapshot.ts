@@ -4,71 +4,68 @@ import { systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { EXIT } from '../../daemon/exit.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
-import { CALLING_OPTIONS, CONNECTION_OPTIONS, fromEnv, parseConnection, parseFormat, parseWhole } from '../connection.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { CONNECTION_OPTIONS, fromEnv, LONG_RUNNING_OPTIONS, parseConnection, parseFormat, parseInteger } from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
-import { snapshotLines, snapshotTable } from '../snapshot/save.js';
-import type { Voices } from '../terminal.js';
+import { snapshotSummary, snapshotSave, snapshotTable } from '../snapshot/save.js';
+import type { Streams } from '../terminal.js';
 
-type Add = (group: Argv, voices: Voices, choose: Choose) => void;
-
-const FILE = { type: 'string', demandOption: true, describe: 'the snapshot' } as const;
-/** A copy is a few hundred KB, but its leader may have to be looked for. */
+const FILE = { type: 'string', demandOption: true, describe: 'Snapshot file' } as const;
+/** A snapshot is only a few hundred KB, but finding the leader may take time. */
 const SAVE_TIMEOUT_DEFAULT = '60s';
 
 /** `seqctl snapshot ...` */
-export function addSnapshot(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('snapshot', 'back a cluster up, and look at its backups', (command) => {
-    const group = command.demandCommand(1, needOf('snapshot'));
-    for (const add of [addSave, addStatus, addVerify, addRestore, addSchedule, addList]) add(group, voices, choose);
-    return group.example('$0 snapshot save seq.snap', 'a consistent copy of a running cluster in one file');
+export function snapshotCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) => {
+    for (const add of [addSave, addStatus, addVerify, addRestore, addSchedule, addList]) add(group, streams, choose);
+    return group.example('$0 snapshot save seq.snap', 'Back up a running cluster');
   });
 }
 
-const addSave: Add = (group, voices, choose) => {
+function addSave(group: Argv, streams: Streams, choose: Choose): void {
   group.command(
     'save <file>',
-    'copy the state of a running cluster, at one place of its log, into a file that is whole or not there',
+    'Save a consistent snapshot of a running cluster; the file is written atomically',
     (leaf) =>
       asLeaf(leaf)
-        .positional('file', { ...FILE, describe: 'where to: nothing must be there yet' })
+        .positional('file', { ...FILE, describe: 'Output file (must not exist)' })
         .options(CONNECTION_OPTIONS)
-        .example('$0 snapshot save /backup/seq.snap', 'what was done before is in it')
-        .example('$0 snapshot save seq.snap --endpoints 10.0.0.7:7100 -o json', 'for a program'),
-    (args) =>
-      choose(async () =>
-        (await import('../snapshot/save.js')).snapshotSave({ ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), file: args.file }, voices),
-      ),
+        .example('$0 snapshot save /backup/seq.snap', 'Save everything committed so far')
+        .example('$0 snapshot save seq.snap --endpoints 10.0.0.7:7100 -o json', 'Save a snapshot and print its details as JSON'),
+    (args) => choose(async () => snapshotSave({ ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), file: args.file }, streams)),
   );
-};
+}
 
-const addStatus: Add = (group, voices, choose) => {
+function addStatus(group: Argv, streams: Streams, choose: Choose): void {
   group.command(
     'status <file>',
-    'what a snapshot is and what is in it',
-    (leaf) =>
-      asLeaf(leaf).positional('file', FILE).options({ output: CONNECTION_OPTIONS.output }).example('$0 snapshot status seq.snap', 'needs no cluster'),
-    (args) => choose(async () => snapshotStatus({ file: args.file, output: parseFormat(args.output) }, voices.output)),
-  );
-};
-
-const addVerify: Add = (group, voices, choose) => {
-  group.command(
-    'verify <file>',
-    'check a snapshot: its checksum, and that what it holds is a state that can be restored',
+    'Show the metadata and contents of a snapshot',
     (leaf) =>
       asLeaf(leaf)
         .positional('file', FILE)
         .options({ output: CONNECTION_OPTIONS.output })
-        .example('$0 snapshot verify seq.snap', 'prints OK, or says what is wrong with exit code 1'),
-    (args) => choose(async () => snapshotVerify({ file: args.file, output: parseFormat(args.output) }, voices.output)),
+        .example('$0 snapshot status seq.snap', 'Inspect a snapshot offline'),
+    (args) => choose(async () => snapshotStatus({ file: args.file, output: parseFormat(args.output) }, streams.output)),
   );
-};
+}
 
-const addRestore: Add = (group, voices, choose) => {
+function addVerify(group: Argv, streams: Streams, choose: Choose): void {
+  group.command(
+    'verify <file>',
+    'Verify that a snapshot is intact and can be restored',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('file', FILE)
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 snapshot verify seq.snap', 'Print OK, or the problem (exit code 1)'),
+    (args) => choose(async () => snapshotVerify({ file: args.file, output: parseFormat(args.output) }, streams.output)),
+  );
+}
+
+function addRestore(group: Argv, streams: Streams, choose: Choose): void {
   group.command(
     'restore <file>',
-    'make the data directories of a new cluster from a snapshot, offline; refused without a --bump',
+    'Create the data directories of a new cluster from a snapshot (offline; requires --bump)',
     (leaf) =>
       asLeaf(leaf)
         .positional('file', FILE)
@@ -77,105 +74,117 @@ const addRestore: Add = (group, voices, choose) => {
           fromEnv('config', {
             type: 'string',
             demandOption: true,
-            describe: 'the config file of a founding store of the new cluster',
+            describe: 'Config file of an initial member of the new cluster',
             requiresArg: true,
           }),
         )
         .option('data-dir', {
           type: 'string',
           demandOption: true,
-          describe: 'a new or empty folder: gets one data directory for each founder, under its name',
+          describe: 'New or empty directory that receives one data directory per initial member',
           requiresArg: true,
         })
         .option('bump', {
           type: 'string',
-          describe: 'lift every max_seq by so much: a number, or auto (age of the snapshot x observed rate x 10, at least one window)',
+          describe: 'Amount to raise every max_seq by, or auto (snapshot age x observed rate x 10, at least one window)',
           requiresArg: true,
         })
-        .option('confirm', { type: 'string', describe: "the new cluster's id: mean it, and ask nothing", requiresArg: true })
-        .option('rehearsal', { type: 'boolean', default: false, describe: 'the old cluster lives on, and nobody will use the numbers of this one' })
+        .option('confirm', { type: 'string', describe: 'ID of the new cluster; skips the confirmation prompt', requiresArg: true })
+        .option('rehearsal', {
+          type: 'boolean',
+          default: false,
+          describe: 'Test restore: the old cluster keeps running, and numbers from the new one must not be used',
+        })
         .options({ output: CONNECTION_OPTIONS.output })
-        .example('$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump auto', 'shows the arithmetic, and asks')
-        .example('$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump 50000000', 'a bump of your own')
-        .epilogue('Every process of the old cluster must have ended for good before. The config has a new cluster id, and the geometry of the old.'),
+        .example(
+          '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump auto',
+          'Calculate the bump and restore after confirmation',
+        )
+        .example('$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump 50000000', 'Restore with an explicit bump')
+        .epilogue('Permanently stop all processes of the old cluster first. The config must have a new cluster ID and the old geometry.'),
     (args) =>
       choose(async () => {
         const what = { file: args.file, config: args.config, dataDir: args['data-dir'], bump: args.bump };
         const how = { confirm: args.confirm, isRehearsal: args.rehearsal, output: parseFormat(args.output) };
-        return (await import('../snapshot/restore.js')).snapshotRestore({ ...what, ...how }, voices);
+        return (await import('../snapshot/restore.js')).snapshotRestore({ ...what, ...how }, streams);
       }),
   );
-};
+}
 
-const addSchedule: Add = (group, voices, choose) => {
+function addSchedule(group: Argv, streams: Streams, choose: Choose): void {
   group.command(
     'schedule',
-    'save a snapshot into a folder again and again, until SIGTERM, and remove the oldest',
+    'Save snapshots periodically until SIGTERM, and delete the oldest',
     (leaf) =>
       asLeaf(leaf)
-        .option('dir', { type: 'string', demandOption: true, describe: 'the folder; it must be there', requiresArg: true })
-        .option('every', { type: 'string', default: '1h', describe: 'between two snapshots', requiresArg: true })
-        .option('keep', { type: 'string', default: '24', describe: 'so many good ones stay; the last good one always does', requiresArg: true })
-        .option('once', { type: 'boolean', default: false, describe: 'one now, and no more: for cron' })
-        .option('metrics-file', { type: 'string', describe: 'figures for the textfile collector of a node exporter', requiresArg: true })
-        .options(CALLING_OPTIONS)
-        .example('$0 snapshot schedule --dir /backup/seq --every 1h --keep 48', 'two days, hour by hour')
-        .example('$0 snapshot schedule --dir /backup/seq --keep 48 --once', 'for cron: exit code 0 only when there is a new one'),
+        .option('dir', { type: 'string', demandOption: true, describe: 'Snapshot directory (must exist)', requiresArg: true })
+        .option('every', { type: 'string', default: '1h', describe: 'Interval between snapshots', requiresArg: true })
+        .option('keep', {
+          type: 'string',
+          default: '24',
+          describe: 'Number of valid snapshots to keep; the newest is always kept',
+          requiresArg: true,
+        })
+        .option('once', { type: 'boolean', default: false, describe: 'Save one snapshot and exit (for cron)' })
+        .option('metrics-file', { type: 'string', describe: 'File to write metrics to, for the node_exporter textfile collector', requiresArg: true })
+        .options(LONG_RUNNING_OPTIONS)
+        .example('$0 snapshot schedule --dir /backup/seq --every 1h --keep 48', 'Keep hourly snapshots for two days')
+        .example('$0 snapshot schedule --dir /backup/seq --keep 48 --once', 'Run from cron (exit code 0 only if a snapshot was saved)'),
     (args) =>
       choose(async () => {
-        const what = { folder: args.dir, everyMs: parseDurationMs(args.every), keep: parseWhole('--keep', args.keep) };
+        const what = { folder: args.dir, everyMs: parseDurationMs(args.every), keep: parseInteger('--keep', args.keep) };
         const how = { isOnce: args.once, metricsFile: args['metrics-file'] };
         const options = { ...parseConnection(args, SAVE_TIMEOUT_DEFAULT), ...what, ...how };
-        return (await import('../snapshot/schedule.js')).snapshotSchedule(options, voices);
+        return (await import('../snapshot/schedule.js')).snapshotSchedule(options, streams);
       }),
   );
-};
+}
 
-const addList: Add = (group, voices, choose) => {
+function addList(group: Argv, streams: Streams, choose: Choose): void {
   group.command(
     'list <dir>',
-    'the snapshots of a schedule, each read and checked; exit code 4 when none is good and young enough',
+    'List and verify scheduled snapshots (exit code 4 if none is valid and recent)',
     (leaf) =>
       asLeaf(leaf)
-        .positional('dir', { type: 'string', demandOption: true, describe: 'the folder' })
-        .option('max-age', { type: 'string', describe: 'the newest good one may be so old', requiresArg: true })
+        .positional('dir', { type: 'string', demandOption: true, describe: 'Snapshot directory' })
+        .option('max-age', { type: 'string', describe: 'Maximum age of the newest valid snapshot', requiresArg: true })
         .options({ output: CONNECTION_OPTIONS.output })
-        .example('$0 snapshot list /backup/seq --max-age 2h', 'for a check of backups: exit code 4 when they are stale'),
+        .example('$0 snapshot list /backup/seq --max-age 2h', 'Check that a backup from the last two hours exists'),
     (args) =>
       choose(async () => {
         const maxAgeMs = args['max-age'] === undefined ? undefined : parseDurationMs(args['max-age']);
         return (await import('../snapshot/schedule.js')).snapshotList(
           { folder: args.dir, maxAgeMs, output: parseFormat(args.output) },
-          voices.output,
+          streams.output,
         );
       }),
   );
-};
+}
 
-export interface SnapshotFileArgs {
+interface SnapshotFileArgs {
   readonly file: string;
   readonly output: Format;
 }
 
-/** `seqctl snapshot status FILE`: what it is and what is in it. Throws as `inspect`. */
-export async function snapshotStatus(args: SnapshotFileArgs, output: Output): Promise<number> {
+/** `seqctl snapshot status FILE`. See inspect() for the errors. */
+async function snapshotStatus(args: SnapshotFileArgs, output: Output): Promise<number> {
   const body = await inspect(args.file);
   print(output, args.output, { kind: 'SnapshotStatus', body, table: snapshotTable(body) });
   return EXIT.ok;
 }
 
-/** `seqctl snapshot verify FILE`: OK only when a restore could use it. Throws as `inspect`. */
-export async function snapshotVerify(args: SnapshotFileArgs, output: Output): Promise<number> {
+/** `seqctl snapshot verify FILE` prints OK only if the snapshot can be restored. See inspect() for the errors. */
+async function snapshotVerify(args: SnapshotFileArgs, output: Output): Promise<number> {
   const body = { verdict: 'OK', ...(await inspect(args.file)) };
   const table = `OK: cluster ${body.clusterId} at index ${body.index}, ${body.sectionsUsed} of ${body.sections} sections in use, taken ${body.age} ago\n`;
   print(output, args.output, { kind: 'SnapshotVerification', body, table });
   return EXIT.ok;
 }
 
-/** Throws INVALID_ARGUMENT for what is no snapshot of this version, SnapshotDamageError for one that is not as it was written. */
+/** Throws INVALID_ARGUMENT if the file is not a supported snapshot, or a corruption error if it was altered. */
 async function inspect(given: string) {
   const file = resolve(given);
   const snapshot = await readSnapshotFile(file);
   const { state } = stateOf(snapshot, file);
-  return snapshotLines(file, snapshot.header, { counts: countsOf(state), nowMs: systemClock.wallMs() });
+  return snapshotSummary(file, snapshot.header, { counts: countsOf(state), nowMs: systemClock.wallMs() });
 }

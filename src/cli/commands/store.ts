@@ -1,4 +1,3 @@
-import type { Argv } from 'yargs';
 import { systemClock } from '../../base/clock.js';
 import { SeqError, show } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
@@ -6,39 +5,41 @@ import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { quietGrpc } from '../../rpc/server/server.js';
 import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
-import { asLeaf, type Choose, needOf } from '../command-tree.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, fromEnv, parseConnection, parseFormat } from '../connection.js';
-import { livingNodes } from '../inspect.js';
+import { liveNodes } from '../inspect.js';
 import { type Format, print } from '../output.js';
-import { confirm, printDryRun, type Voices } from '../terminal.js';
+import { confirm, printDryRun, type Streams } from '../terminal.js';
 
-/** `seqsvr store ...`: what StoreSvrs have on their disks. */
-export function addStore(program: Argv, voices: Voices, choose: Choose): void {
-  program.command('store', 'what StoreSvrs have on their disks: compare it, or save what is left of it', (group) =>
+/** `seqsvr store ...` */
+export function storeCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand((group) =>
     group
-      .demandCommand(1, needOf('store'))
       .command(
         'check',
-        'whether all stores hold the same state; the same as endpoint hash',
-        (leaf) => asLeaf(leaf).options(CONNECTION_OPTIONS).example('$0 store check', 'exit code 4 when two differ'),
-        (args) => choose(async () => (await import('./endpoint.js')).endpointHash(parseConnection(args), voices)),
+        "Compare the state of all stores (same as 'endpoint hash')",
+        (leaf) => asLeaf(leaf).options(CONNECTION_OPTIONS).example('$0 store check', 'Check consistency (exit code 4 if stores differ)'),
+        (args) => choose(async () => (await import('./endpoint.js')).endpointHash(parseConnection(args), streams)),
       )
       .command(
         'recover',
-        'the last resort: make a new cluster of one from the data of a StoreSvr whose majority is lost for good',
+        'Last resort after permanent quorum loss: create a one-member cluster from the data of a StoreSvr',
         (leaf) =>
           asLeaf(leaf)
-            .option('force-new-cluster', { type: 'boolean', demandOption: true, describe: 'required: says what it does' })
-            .option('config', fromEnv('config', { type: 'string', demandOption: true, describe: 'the config file of this store', requiresArg: true }))
+            .option('force-new-cluster', { type: 'boolean', demandOption: true, describe: 'Acknowledge that this creates a new cluster' })
+            .option(
+              'config',
+              fromEnv('config', { type: 'string', demandOption: true, describe: 'Config file of the surviving store', requiresArg: true }),
+            )
             .option('bump', {
               type: 'string',
-              describe: 'lift every max_seq by so much: more than the old cluster can have handed out since',
+              describe: 'Amount to raise every max_seq by; must exceed what the old cluster may have issued since',
               requiresArg: true,
             })
-            .option('confirm', { type: 'string', describe: "the cluster's id: mean it, and ask nothing", requiresArg: true })
+            .option('confirm', { type: 'string', describe: 'Cluster ID; skips the confirmation prompt', requiresArg: true })
             .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
-            .example('$0 store recover --force-new-cluster --config store.yaml', 'says what will be lost, and asks for the cluster id')
-            .epilogue('Every process of the old cluster must have ended for good before. The other stores join the new one with empty folders.'),
+            .example('$0 store recover --force-new-cluster --config store.yaml', 'Show what will be lost, and recover after confirmation')
+            .epilogue('Permanently stop all processes of the old cluster first. The other stores then join with empty data directories.'),
         (args) =>
           choose(async () => {
             const options = {
@@ -48,36 +49,42 @@ export function addStore(program: Argv, voices: Voices, choose: Choose): void {
               confirm: args.confirm,
               isDryRun: args['dry-run'],
             };
-            return storeRecover({ ...options, output: parseFormat(args.output) }, voices);
+            return storeRecover({ ...options, output: parseFormat(args.output) }, streams);
           }),
       )
-      .example('$0 store recover --force-new-cluster --config store.yaml', 'when the majority is lost for good'),
+      .example('$0 store recover --force-new-cluster --config store.yaml', 'Recover from permanent quorum loss'),
   );
 }
 
-export interface StoreRecoverArgs {
+interface StoreRecoverArgs {
   readonly config: string;
   readonly isForced: boolean;
   readonly bump: string | undefined;
-  /** The cluster's id, typed in advance. */
+  /** The cluster ID, given in place of the confirmation prompt. */
   readonly confirm: string | undefined;
   readonly isDryRun: boolean;
   readonly output: Format;
 }
 
-/** Makes a cluster of one of a data directory; throws INVALID_ARGUMENT while its process runs. What it found and did is plain values. */
-export type RecoverStore = (options: {
+/**
+ * Turns a data directory into a one-member cluster and returns a printable report. Throws INVALID_ARGUMENT if the store
+ * is running.
+ */
+type RecoverStore = (options: {
   readonly dataDir: string;
   readonly config: StoreConfig;
-  /** How far to lift every max_seq. Undefined: as far as its own rule says. */
+  /** How far to raise every maxSeq. `undefined` selects the default. */
   readonly bump: bigint | undefined;
   readonly clock: typeof systemClock;
   readonly random: typeof systemRandom;
 }) => Promise<object>;
 
-/** `seqsvr store recover --force-new-cluster`: offline, and only when the cluster's id was typed and no other store of its file answers. */
-export async function storeRecover(args: StoreRecoverArgs, voices: Voices, recover?: RecoverStore): Promise<number> {
-  if (!args.isForced) throw new SeqError('INVALID_ARGUMENT', '--force-new-cluster is required: it says what this does');
+/**
+ * `seqsvr store recover --force-new-cluster` works offline. It requires that the operator confirms the cluster ID and
+ * that no other store of the config responds.
+ */
+export async function storeRecover(args: StoreRecoverArgs, streams: Streams, recover?: RecoverStore): Promise<number> {
+  if (!args.isForced) throw new SeqError('INVALID_ARGUMENT', '--force-new-cluster is required');
   const bump = args.bump === undefined ? undefined : parseBump(args.bump);
   const config = loadConfig(args.config);
   if (config.role !== 'store')
@@ -87,12 +94,12 @@ export async function storeRecover(args: StoreRecoverArgs, voices: Voices, recov
     throw new RefusedError(`nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${cluster}'`);
   }
   const consequence = warningOf(config);
-  if (args.isDryRun) return printDryRun(voices, args, { command: 'store recover', change: `this is done:\n${consequence}` });
-  await confirm({ consequence, word: cluster, isConfirmed: args.confirm !== undefined, flag: `--confirm ${cluster}` }, voices);
-  await refuseWhileOthersLive(config);
+  if (args.isDryRun) return printDryRun(streams, args, { command: 'store recover', change: `this is done:\n${consequence}` });
+  await confirm({ consequence, word: cluster, isConfirmed: args.confirm !== undefined, flag: `--confirm ${cluster}` }, streams);
+  await requireOthersStopped(config);
   const report = await (recover ?? recoverFromDisk)({ dataDir, config, bump, clock: systemClock, random: systemRandom });
-  print(voices.output, args.output, { kind: 'StoreRecovery', body: report, table: tableOf(report) });
-  voices.output.talk(`start this store now; give every other store an empty dataDir and 'join: true', and add it with 'seqctl member add'`);
+  print(streams.output, args.output, { kind: 'StoreRecovery', body: report, table: tableOf(report) });
+  streams.output.talk(`start this store now; give every other store an empty dataDir and 'join: true', and add it with 'seqctl member add'`);
   return EXIT.ok;
 }
 
@@ -106,11 +113,11 @@ function warningOf({ name, cluster, dataDir }: StoreConfig): string {
   ].join('\n');
 }
 
-/** Throws RefusedError: with a store that lives there may be a majority yet, and it would go on beside the new cluster. */
-async function refuseWhileOthersLive({ cluster, members, advertise, tls }: StoreConfig): Promise<void> {
+/** Throws RefusedError if another store is running, because the old cluster may then still have a quorum. */
+async function requireOthersStopped({ cluster, members, advertise, tls }: StoreConfig): Promise<void> {
   quietGrpc();
   const others = members.map(({ address }) => address).filter((address) => address !== advertise);
-  const alive = await livingNodes(others, { clusterId: cluster, tls: tls && { ...tls, tokenFile: undefined }, clock: systemClock });
+  const alive = await liveNodes(others, { clusterId: cluster, tls: tls && { ...tls, tokenFile: undefined }, clock: systemClock });
   if (alive.length === 0) return;
   throw new RefusedError(
     `nothing was done: other stores of the cluster live (${alive.join(', ')}); when a majority is lost for good, stop them for good as well`,
@@ -123,7 +130,7 @@ function parseBump(text: string): bigint {
   return bump;
 }
 
-/** One line for each fact: `appliedIndex: 42`. */
+/** Prints one line per field, such as `appliedIndex: 42`. */
 function tableOf(report: object): string {
   return Object.entries(report)
     .map(
@@ -134,7 +141,7 @@ function tableOf(report: object): string {
 }
 
 const recoverFromDisk: RecoverStore = async ({ dataDir, config, bump, clock, random }) => {
-  // Imported late, so that no other command loads the database.
+  // Loaded on demand, so that no other command loads LevelDB.
   const { recoverStore } = await import('../../store/snapshot/recover.js');
   const { name, peerAdvertise: peerAddress, advertise: address, cluster: clusterId } = config;
   const report = await recoverStore({ dataDir, clusterId, member: { name, peerAddress, address }, bump, wallMs: clock.wallMs(), random });

@@ -7,15 +7,37 @@ import { EXIT } from '../../daemon/exit.js';
 import { checkHistory, type CheckResult, showViolations, type Violation } from '../../verify/check-history.js';
 import { HistoryParser, type RecordedHistory } from '../../verify/history.js';
 import { timelineHtml } from '../../verify/timeline.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { CONNECTION_OPTIONS, parseFormat } from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
+import type { Streams } from '../terminal.js';
 
-/** Violations that are printed at most; all are counted. */
+/** How many violations each format prints. All violations are counted. */
 const TABLE_MAX = 10;
 const JSON_MAX = 100;
 
+/** `seqsvr verify` */
+export function verifyCommand({ output }: Streams, choose: Choose): Command {
+  return defineCommand(
+    (command) =>
+      asLeaf(command)
+        .option('history', {
+          type: 'string',
+          demandOption: true,
+          describe: 'History file in JSON Lines (see docs/history-format.md)',
+          requiresArg: true,
+        })
+        .option('timeline', { type: 'string', describe: 'HTML file to write a timeline of violations to', requiresArg: true })
+        .options({ output: CONNECTION_OPTIONS.output })
+        .example('$0 verify --history run.jsonl', 'Print OK, or VIOLATED with the offending pairs (exit code 1)')
+        .example('$0 verify --history run.jsonl --timeline run.html', 'Also draw the violations on a timeline'),
+    (args) => choose(async () => verify({ history: args.history, timeline: args.timeline, output: parseFormat(args.output) }, output)),
+  );
+}
+
 /**
- * `seqctl verify --history FILE`: is the recorded history one that a correct service can give? The exit code is 0 when it is, else 1. Throws INVALID_ARGUMENT
- * for a file that cannot be read, is no history or has nothing to check.
+ * `seqctl verify --history FILE`. Exits with 1 unless a correct service could have produced the history. Throws
+ * INVALID_ARGUMENT if the file is unreadable, malformed or empty.
  */
 export async function verify(
   args: { readonly history: string; readonly timeline: string | undefined; readonly output: Format },
@@ -81,7 +103,7 @@ function write(path: string, text: string): void {
   }
 }
 
-/** Each kind by itself, also where there is none. */
+/** Counts violations by kind, including zero counts. */
 function countsOf(violations: readonly Violation[]): Readonly<Record<Violation['kind'], number>> {
   const counts = { uniqueness: 0, order: 0, current: 0, shape: 0 };
   for (const { kind } of violations) counts[kind] += 1;

@@ -7,98 +7,107 @@ import { SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { requireDependencies } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
-import { listenForQuit } from '../../daemon/signals.js';
-import { type ChildEvent, type ChildSpec, type DevNode, Supervisor } from '../../daemon/supervisor.js';
+import { listenForShutdown } from '../../daemon/signals.js';
+import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
-import { DeathReports } from '../../daemon/workers.js';
+import { ExitReporter } from '../../daemon/workers.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc } from '../../rpc/server/server.js';
 import { StoreClient } from '../../store/client/client.js';
 import { DEFAULT_PORT } from '../connection.js';
 import { inspectCluster, type Inspection } from '../inspect.js';
 import { type Output, renderTable } from '../output.js';
-import { checkData, type DataWatch, isAlive, makeFolder, PidFile, type ProcessMark, watchData, withData } from './data-dir.js';
+import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.js';
 import {
   checkPort,
   checkStores,
   type ClusterRecord,
   configOf,
   DEFAULT_STORES,
-  HTTP_DOOR,
-  httpOf,
+  HTTP_PROXY,
+  httpListenerOf,
   layOut,
   newRecord,
   parseRecord,
-  type PortSlot,
-  portSlotsOf,
+  type PortCandidates,
+  portCandidatesOf,
 } from './layout.js';
-import { anyFreePort, FrontDoor, isPortFree } from './proxy.js';
+import { isAlive, PidFile, type ProcessIdentity } from './pid-file.js';
+import { anyFreePort, TcpProxy, isPortFree } from './proxy.js';
 
 export interface DevOptions {
   readonly data: string;
-  /** 0: any free port. */
+  /** 0 selects any free port. */
   readonly port: number;
-  /** Undefined: as many as the data has. */
+  /** `undefined` keeps the store count of an existing cluster, and uses the default for a new one. */
   readonly stores: number | undefined;
   readonly allocs: number;
   readonly restart: boolean;
 }
 
-/** How long children of a supervisor that was killed may take to notice, in ms, before they are killed too. */
+/** How long the children of a killed supervisor get to exit before they are killed too. */
 const ORPHANS_LIMIT_MS = 3_000;
 const ORPHANS_CHECK_EVERY_MS = 50;
-/** How often the kernel is asked again for any free port. */
+/** How many times to ask the kernel for a free port. */
 const ANY_PORT_RETRIES_MAX = 20;
 
 /**
- * `seqsvr dev`: a whole cluster on loopback until Ctrl-C. Throws before anything runs, or after stopping what ran. Exit code 1 when its data were
- * deleted under it.
- * What it is asked for is checked, and its port taken, BEFORE it makes a folder: a refused start leaves nothing behind.
+ * How long the cluster may take to serve every uid after the last AllocSvr has started. It covers an election, the
+ * expiry of old leases and one assignment.
  */
-export async function dev(asked: DevOptions, output: Output): Promise<number> {
+const SERVING_LIMIT_MS = 30_000;
+const SERVING_CHECK_EVERY_MS = 100;
+
+/**
+ * `seqsvr dev` runs a whole cluster on loopback until Ctrl-C. It stops all nodes before it throws. The exit code is 1
+ * if the data directory was deleted while the cluster was running.
+ *
+ * The options are checked and the port is bound BEFORE any directory is created, so a rejected start leaves no files.
+ */
+export async function dev(args: DevOptions, output: Output): Promise<number> {
   quietGrpc();
   requireDependencies();
-  checkPort(asked.port);
-  const options = { ...asked, data: checkData(asked.data) };
+  checkPort(args.port);
+  const options = { ...args, data: checkDataDir(args.data) };
   const pidPath = join(options.data, 'pid');
-  // A twin is named as such: without this look its port would be what is in the way.
-  withData(asked.data, () => PidFile.refuseTwin(pidPath));
+  // Check for a second instance first. Otherwise the error would only report that the port is in use.
+  withPathErrors(args.data, () => PidFile.checkNotHeld(pidPath));
   layOut({ stores: recordOf(options).stores, allocs: options.allocs });
-  // The door's port decides the ports of the nodes, and the door asks the supervisor which of them serve.
-  const serving: Serving = { ports: () => [] };
-  const door = await FrontDoor.open({ port: options.port, clock: systemClock, targets: () => serving.ports() });
+  // The proxy opens before the supervisor exists, so its backends are filled in later.
+  const backends: Backends = { ports: () => [] };
+  const proxy = await TcpProxy.open({ port: options.port, clock: systemClock, targets: () => backends.ports() });
   try {
-    withData(asked.data, () => makeFolder(options.data));
-    const pidFile = withData(asked.data, () => PidFile.acquire(pidPath));
+    withPathErrors(args.data, () => makeFolder(options.data));
+    const pidFile = withPathErrors(args.data, () => PidFile.acquire(pidPath));
     try {
-      await outliveOrphans(pidFile.orphans, systemClock);
-      return await run(options, { serving, door, pidFile, output });
+      await reapOrphans(pidFile.orphans, systemClock);
+      return await runCluster(options, { backends, proxy, pidFile, output });
     } finally {
       pidFile.release();
     }
   } finally {
-    await door.close();
+    await proxy.close();
   }
 }
 
-interface Serving {
-  /** Of the AllocSvrs that serve now. */
+interface Backends {
+  /** Returns the ports of the AllocSvrs that are serving. */
   ports: () => readonly number[];
 }
 
-async function run(
+async function runCluster(
   options: DevOptions,
-  { serving, door, pidFile, output }: { readonly serving: Serving; readonly door: FrontDoor; readonly pidFile: PidFile; readonly output: Output },
+  { backends, proxy, pidFile, output }: { readonly backends: Backends; readonly proxy: TcpProxy; readonly pidFile: PidFile; readonly output: Output },
 ): Promise<number> {
   const clock = systemClock;
-  // Read once more: another start may have made the cluster and ended before the pid file was ours.
+  // Read the record again, because another instance may have created the cluster before we acquired the pid file.
   const record = recordOf(options);
   const nodes = layOut({ stores: record.stores, allocs: options.allocs });
   const basePort = options.port === 0 ? DEFAULT_PORT : options.port;
-  const ports = await choosePorts(portSlotsOf(nodes, { ports: record.ports, basePort }));
+  const ports = await choosePorts(portCandidatesOf(nodes, { ports: record.ports, basePort }));
   const stores = nodes.filter(({ role }) => role === 'store').map(({ name }) => `127.0.0.1:${ports[name]}`);
-  // In a cluster that is there to be tried, what the logs say is enough.
-  const reports = new DeathReports({ store: new StoreClient({ endpoints: stores, clock, random: systemRandom }), clock, observe: () => undefined });
+  // A dev cluster needs no observer here; the node logs are enough.
+  const reports = new ExitReporter({ store: new StoreClient({ endpoints: stores, clock, random: systemRandom }), clock, observe: () => undefined });
   const specs = writeConfigs({ ...record, ports: { ...record.ports, ...ports } }, nodes, options.data);
   const supervisor = new Supervisor({
     specs,
@@ -107,84 +116,84 @@ async function run(
     clock,
     random: systemRandom,
     observe: (event) => {
-      output.out(`${toldOf(event)}\n`);
+      output.out(`${childEventText(event)}\n`);
       if (event.type === 'gone' && event.child.spec.role === 'alloc') void reports.report(event.child, event.how);
     },
     onPids: (pids) => pidFile.setChildren(pids),
   });
   const portsOf = (listenerOf: (alloc: string) => string): number[] =>
     supervisor.serving('alloc').map(({ spec }) => ports[listenerOf(spec.name)] ?? 0);
-  serving.ports = () => portsOf((alloc) => alloc);
-  const httpDoor = await FrontDoor.open({ port: ports[HTTP_DOOR] ?? 0, clock, targets: () => portsOf(httpOf) });
+  backends.ports = () => portsOf((alloc) => alloc);
+  const httpProxy = await TcpProxy.open({ port: ports[HTTP_PROXY] ?? 0, clock, targets: () => portsOf(httpListenerOf) });
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
-  const data = watchData({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
+  const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {
-    await superviseUntilAsked({ supervisor, ports, clock, pidFile, data, output }, () =>
-      readyText({ supervisor, ports, doorPort: door.port, httpPort: httpDoor.port, dataDir: options.data, restart: options.restart }),
+    await superviseUntilShutdown({ supervisor, ports, clock, pidFile, data, output }, () =>
+      readyText({ supervisor, ports, grpcPort: proxy.port, httpPort: httpProxy.port, dataDir: options.data, restart: options.restart }),
     );
-    if (pidFile.isInPlace) return EXIT.ok;
-    output.talk(`error: ${options.data} was deleted while the cluster ran on it, and what was in it is lost; start again for a new cluster`);
+    if (pidFile.isOwned) return EXIT.ok;
+    output.talk(`error: ${options.data} was deleted while the cluster ran on it, and its data is lost; start again to create a new cluster`);
     return EXIT.failed;
   } finally {
     data.stop();
-    await httpDoor.close();
+    await httpProxy.close();
     reports.close();
   }
 }
 
-interface Scene {
+interface DevCluster {
   readonly supervisor: Supervisor;
   readonly ports: Readonly<Record<string, number>>;
   readonly clock: Clock;
   readonly pidFile: PidFile;
-  readonly data: DataWatch;
+  readonly data: DataDirWatch;
   readonly output: Output;
 }
 
-/** Starts the nodes, waits for the wish to end, stops them. Throws what kept them from serving, after stopping what ran. */
-async function superviseUntilAsked({ supervisor, ports, clock, pidFile, data, output }: Scene, whatToTell: () => string): Promise<void> {
-  const giveUp = new AbortController();
-  const cut = (): never => {
-    supervisor.cut();
+/** Starts the nodes, waits for a shutdown request, and stops them. A startup error is rethrown after they stop. */
+async function superviseUntilShutdown({ supervisor, ports, clock, pidFile, data, output }: DevCluster, banner: () => string): Promise<void> {
+  const startupAbort = new AbortController();
+  const forceExit = (): never => {
+    supervisor.killAll();
     pidFile.release();
     process.exit(EXIT.interrupted);
   };
-  const quit = listenForQuit({ clock, onSecond: cut });
+  const signals = listenForShutdown({ clock, onSecondSignal: forceExit });
   const startUp = async (): Promise<string> => {
     await supervisor.start('store');
     await supervisor.start('alloc');
     const allocs = supervisor.serving('alloc').map(({ spec }) => ({ name: spec.name, address: `127.0.0.1:${ports[spec.name]}` }));
-    await waitUntilServing(allocs, clock, giveUp.signal);
-    output.out(whatToTell());
-    return quit.asked;
+    await waitUntilServing(allocs, clock, startupAbort.signal);
+    output.out(banner());
+    return signals.requested;
   };
   try {
-    // Who wants to end while it starts need not wait until it serves.
-    const reason = await Promise.race([startUp(), quit.asked, data.gone]);
-    output.out(`stopping (${reason}): AllocSvrs give their sections back, then the stores end; once more to cut\n`);
+    // A shutdown request also interrupts the startup.
+    const reason = await Promise.race([startUp(), signals.requested, data.gone]);
+    output.out(`stopping (${reason}): draining the AllocSvrs, then stopping the stores; press Ctrl-C again to force\n`);
   } finally {
-    giveUp.abort();
+    startupAbort.abort();
     await supervisor.stop();
-    quit.dispose();
+    signals.dispose();
   }
 }
 
-/** What the data remembers, or a new cluster. Throws INVALID_ARGUMENT when it cannot be what was asked for. */
+/** Reads cluster.json, or returns the record of a new cluster. Throws INVALID_ARGUMENT if the options conflict. */
 function recordOf(options: DevOptions): ClusterRecord {
   const file = join(options.data, 'cluster.json');
   if (!existsSync(file)) return newRecord({ clusterId: systemRandom.id128(), stores: options.stores ?? DEFAULT_STORES });
-  const text = withData(options.data, () => readFileSync(file, 'utf8'));
+  const text = withPathErrors(options.data, () => readFileSync(file, 'utf8'));
   const record = parseRecord(text, file);
   checkStores(record, options.stores);
   return record;
 }
 
-/** The first free candidate of each listener, none twice. Throws UNAVAILABLE when a listener gets none. */
-async function choosePorts(slots: readonly PortSlot[]): Promise<Record<string, number>> {
+/** Gives each listener its first free candidate port. Throws UNAVAILABLE if a listener has none. */
+async function choosePorts(listeners: readonly PortCandidates[]): Promise<Record<string, number>> {
   const chosen: Record<string, number> = {};
   const taken = new Set<number>();
-  for (const { listener, candidates } of slots) {
-    // The kernel may name a port that was chosen a moment ago, for nobody holds it yet: so it is asked more than once.
+  for (const { listener, candidates } of listeners) {
+    // Chosen ports are not bound yet, so the kernel may offer one of them again. Ask it several times.
     const tries = [...candidates, ...Array.from({ length: ANY_PORT_RETRIES_MAX }, () => 0)];
     for (const candidate of tries) {
       const port = candidate === 0 ? await anyFreePort() : candidate;
@@ -199,10 +208,10 @@ async function choosePorts(slots: readonly PortSlot[]): Promise<Record<string, n
 }
 
 /**
- * Writes cluster.json and every node's config file. The id reaches the disk BEFORE any node uses it, and before the
- * folders are made: a folder without cluster.json is not taken for ours.
+ * Writes cluster.json and every node's config file. The cluster id is persisted BEFORE any node uses it. It also
+ * precedes the subdirectories, because a non-empty directory without cluster.json is rejected at the next start.
  */
-function writeConfigs(record: ClusterRecord, nodes: readonly DevNode[], dataDir: string): ChildSpec[] {
+function writeConfigs(record: ClusterRecord, nodes: readonly NodeSpec[], dataDir: string): ChildSpec[] {
   const file = join(dataDir, 'cluster.json');
   writeFileSync(`${file}.new`, `${JSON.stringify(record, null, 2)}\n`, { flush: true });
   renameSync(`${file}.new`, file);
@@ -214,80 +223,76 @@ function writeConfigs(record: ClusterRecord, nodes: readonly DevNode[], dataDir:
   });
 }
 
-/** Children end by themselves when their supervisor is killed; one that was paused then cannot, and holds its files. */
-async function outliveOrphans(orphans: readonly ProcessMark[], clock: Clock): Promise<void> {
-  await untilGone(orphans, clock);
-  // Without a start time a pid might be anybody's by now.
+/** Waits for the children of a killed supervisor to exit. A paused child cannot exit by itself and is killed. */
+async function reapOrphans(orphans: readonly ProcessIdentity[], clock: Clock): Promise<void> {
+  await waitForExit(orphans, clock);
+  // Without a start time, the pid may belong to an unrelated process by now.
   const stuck = orphans.filter((orphan) => orphan.startedAt !== '' && isAlive(orphan));
   for (const { pid } of stuck) process.kill(pid, 'SIGKILL');
-  // Even a killed process holds its ports and its lock until it is gone.
-  await untilGone(stuck, clock);
+  // A killed process holds its ports and its lock until it has exited.
+  await waitForExit(stuck, clock);
 }
 
-async function untilGone(marks: readonly ProcessMark[], clock: Clock): Promise<void> {
+async function waitForExit(processes: readonly ProcessIdentity[], clock: Clock): Promise<void> {
   const endMs = clock.nowMs() + ORPHANS_LIMIT_MS;
-  while (marks.some(isAlive) && clock.nowMs() < endMs) await sleep(clock, ORPHANS_CHECK_EVERY_MS);
+  while (processes.some(isAlive) && clock.nowMs() < endMs) await sleep(clock, ORPHANS_CHECK_EVERY_MS);
 }
-
-/** From the last AllocSvr's start to a cluster that serves every uid, in ms: an election, old leases waited out, one assignment. */
-const SERVING_LIMIT_MS = 30_000;
-const CHECK_EVERY_MS = 100;
 
 interface NamedAddress {
   readonly name: string;
   readonly address: string;
 }
 
-/** Waits until these AllocSvrs serve every section between them. Throws UNAVAILABLE, with what is missing, when they take too long; ABORTED by its signal. */
-export async function waitUntilServing(allocs: readonly NamedAddress[], clock: Clock, signal: AbortSignal): Promise<void> {
+/** Waits until these AllocSvrs together serve every section. Throws UNAVAILABLE on timeout, ABORTED on abort. */
+async function waitUntilServing(allocs: readonly NamedAddress[], clock: Clock, signal: AbortSignal): Promise<void> {
   const pool = new ChannelPool({ clock });
   const endMs = clock.nowMs() + SERVING_LIMIT_MS;
   try {
     const endpoints = allocs.map(({ address }) => address);
     for (;;) {
       const inspection = await inspectCluster(endpoints, { pool, clock, signal, timeoutMs: Math.max(1, endMs - clock.nowMs()) });
-      const missing = missingIn(inspection, allocs);
+      const missing = whyNotServing(inspection, allocs);
       if (missing === undefined) return;
-      if (clock.nowMs() >= endMs) throw new SeqError('UNAVAILABLE', `the cluster does not serve after ${SERVING_LIMIT_MS / 1000}s: ${missing}`);
-      await sleep(clock, CHECK_EVERY_MS, signal);
+      if (clock.nowMs() >= endMs) throw new SeqError('UNAVAILABLE', `the cluster is not serving after ${SERVING_LIMIT_MS / 1000}s: ${missing}`);
+      await sleep(clock, SERVING_CHECK_EVERY_MS, signal);
     }
   } finally {
     pool.close();
   }
 }
 
-/** What still keeps these AllocSvrs from serving every section; undefined when nothing does. Pure. */
-export function missingIn({ table, answers }: Inspection, allocs: readonly NamedAddress[]): string | undefined {
+/** Returns why these AllocSvrs do not serve every section yet, or `undefined` if they do. */
+export function whyNotServing({ table, answers }: Inspection, allocs: readonly NamedAddress[]): string | undefined {
   const names = new Set<string>(allocs.map(({ name }) => name));
-  for (const run of table.runs) {
-    const owner = run.alloc === undefined ? undefined : table.allocs[run.alloc];
+  for (const range of table.runs) {
+    const owner = range.alloc === undefined ? undefined : table.allocs[range.alloc];
     if (owner === undefined) return 'some sections have no owner yet';
-    // An AllocSvr of the run before, whose lease has to be waited out.
-    if (!names.has(owner.id)) return `some sections still belong to ${owner.id}, which does not run`;
+    // The owner is left over from the previous start, and its lease must expire first.
+    if (!names.has(owner.id)) return `some sections still belong to ${owner.id}, which is not running`;
   }
-  const owners = new Set(table.runs.map((run) => (run.alloc === undefined ? '' : table.allocs[run.alloc]?.address)));
+  const owners = new Set(table.runs.map((range) => (range.alloc === undefined ? '' : table.allocs[range.alloc]?.address)));
   for (const { name, address } of allocs) {
     if (!owners.has(address)) continue;
     const role = answers.find((answer) => answer.address === address)?.status?.role;
-    if (role?.$case !== 'alloc' || !role.value.isServing) return `${name} does not serve yet`;
+    if (role?.$case !== 'alloc' || !role.value.isServing) return `${name} is not serving yet`;
   }
   return undefined;
 }
 
-/** What to tell of a child that came or went. */
-export function toldOf(event: ChildEvent): string {
-  const who = `${event.child.spec.name} (pid ${event.child.pid})`;
-  if (event.type === 'ready') return `${who} serves again`;
+/** Describes the exit or restart of a child process. */
+export function childEventText(event: ChildEvent): string {
+  const child = `${event.child.spec.name} (pid ${event.child.pid})`;
+  if (event.type === 'ready') return `${child} serves again`;
   const why = event.child.isRefused ? 'it must not run again, as its log says' : '--no-restart';
   const next = event.restartInMs === undefined ? `it stays down (${why})` : `starting it again in ${formatDuration(event.restartInMs)}`;
-  return `${who} ${event.how}; ${next}`;
+  return `${child} ${event.how}; ${next}`;
 }
 
-/** What to tell once everything serves: who is where, and what to try. */
-export function readyText(state: {
+/** Returns the banner for a ready cluster: the nodes, their addresses, and commands to try. */
+function readyText(state: {
   readonly supervisor: Pick<Supervisor, 'serving'>;
   readonly ports: Readonly<Record<string, number>>;
-  readonly doorPort: number;
+  readonly grpcPort: number;
   readonly httpPort: number;
   readonly dataDir: string;
   readonly restart: boolean;
@@ -301,14 +306,14 @@ export function readyText(state: {
     ],
     children,
   );
-  const seqctl = `${seqctlCommand()}${state.doorPort === DEFAULT_PORT ? '' : ` --endpoints 127.0.0.1:${state.doorPort}`}`;
+  const seqctl = `${seqctlCommand()}${state.grpcPort === DEFAULT_PORT ? '' : ` --endpoints 127.0.0.1:${state.grpcPort}`}`;
   const victim = state.supervisor.serving('alloc')[0];
   const after = state.restart ? 'others serve its uids at once, and it is started again' : 'others serve its uids at once';
   const lines = [
     '',
     table.trimEnd(),
     '',
-    `ready: clients use 127.0.0.1:${state.doorPort}, HTTP is at 127.0.0.1:${state.httpPort}   (supervisor: pid ${process.pid}, data and logs: ${state.dataDir})`,
+    `ready: clients use 127.0.0.1:${state.grpcPort}, HTTP is at 127.0.0.1:${state.httpPort}   (supervisor: pid ${process.pid}, data and logs: ${state.dataDir})`,
     '',
     'try, in another terminal:',
     `  ${seqctl} seq next 42`,
@@ -321,8 +326,9 @@ export function readyText(state: {
 }
 
 /**
- * What starts seqctl in a terminal that is in any folder: its path, for there `npx seqctl` would ask the public registry for a package of that name. An
- * image has no bin folder, and seqctl in its PATH.
+ * Returns a command that starts seqctl from any directory. It uses the full path, because `npx seqctl` outside the
+ * project would fetch a package of that name from the public registry. The container image has no bin directory, but
+ * has seqctl in its PATH.
  */
 function seqctlCommand(): string {
   const path = join(packageFolder(), 'bin', 'seqctl');

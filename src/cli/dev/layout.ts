@@ -1,41 +1,41 @@
 import { stringify } from 'yaml';
 import { SeqError, show } from '../../base/errors.js';
-import type { DevNode } from '../../daemon/supervisor.js';
+import type { NodeSpec } from '../../daemon/supervisor.js';
 import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
 import { DEFAULT_PORT } from '../connection.js';
 
-/** The listener that is the front door of the HTTP gateways. */
-export const HTTP_DOOR = 'http';
-const HTTP_DOOR_OFFSET = 10;
-/** Where it listens when the front door is at DEFAULT_PORT and nothing is in its way. */
-export const DEFAULT_HTTP_PORT = DEFAULT_PORT + HTTP_DOOR_OFFSET;
+/** The listener name of the proxy in front of the HTTP gateways. */
+export const HTTP_PROXY = 'http';
+const HTTP_PROXY_OFFSET = 10;
+/** The preferred port of the HTTP proxy when the gRPC proxy listens on DEFAULT_PORT. */
+export const DEFAULT_HTTP_PORT = DEFAULT_PORT + HTTP_PROXY_OFFSET;
 export const DEFAULT_STORES = 3;
 export const DEFAULT_ALLOCS = 3;
 const ALLOCS_MAX = 16;
-/** Ports tried in turn when neither the remembered nor the usual one is free. */
+/** How many further ports to scan if neither the previous nor the default port is free. */
 const PORTS_TRIED_MAX = 500;
-/** From here on a kernel gives ports to outgoing connections: a dialer could meet itself on one. */
+/** The start of the kernel's ephemeral range. A client that dials such a port could connect to itself. */
 const EPHEMERAL_PORTS_FROM = 32_768;
 const HOST = '127.0.0.1';
 
-/** What a data folder remembers of its cluster, as cluster.json. */
+/** The content of cluster.json in the data directory. */
 export interface ClusterRecord {
   readonly version: 1;
   /** 32 hex digits. */
   readonly clusterId: string;
   readonly stores: number;
   readonly geometry: { readonly firstUid: string; readonly lastUid: string; readonly uidsPerSection: number };
-  /** The port of each listener when it last ran, by the listener's name. */
+  /** The ports used at the last start, by listener name. */
   readonly ports: Readonly<Record<string, number>>;
 }
 
-/** A listener of a node and the ports it may get, best first. */
-export interface PortSlot {
+/** A listener and its candidate ports, in order of preference. */
+export interface PortCandidates {
   readonly listener: string;
   readonly candidates: readonly number[];
 }
 
-/** The record of a new cluster. Throws INVALID_ARGUMENT unless `stores` makes a Raft group. */
+/** Returns the record of a new cluster. Throws INVALID_ARGUMENT unless `stores` is 1, 3 or 5. */
 export function newRecord(options: { readonly clusterId: string; readonly stores: number }): ClusterRecord {
   if (![1, 3, 5].includes(options.stores)) throw invalid(`--stores must be 1, 3 or 5, got ${show(options.stores)}`);
   const { firstUid, lastUid, uidsPerSection } = DEFAULT_GEOMETRY;
@@ -48,36 +48,36 @@ export function newRecord(options: { readonly clusterId: string; readonly stores
   };
 }
 
-/** Reads cluster.json. Throws INVALID_ARGUMENT when it is not one of ours. */
+/** Parses cluster.json. Throws INVALID_ARGUMENT if the file is corrupt or has another format. */
 export function parseRecord(text: string, file: string): ClusterRecord {
   let record: Partial<ClusterRecord> | null;
   try {
     record = JSON.parse(text) as Partial<ClusterRecord> | null;
   } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', `${file} is damaged: it is not JSON; move the data folder away, or put the file back`, { cause });
+    throw new SeqError('INVALID_ARGUMENT', `${file} is damaged: it is not JSON; move the data folder away, or restore the file`, { cause });
   }
-  const isWhole =
+  const isValid =
     record?.version === 1 && /^[0-9a-f]{32}$/.test(record.clusterId ?? '') && record.stores !== undefined && record.geometry !== undefined;
-  if (!isWhole) throw invalid(`${file} is not the cluster.json of a seqsvr dev cluster of this version`);
+  if (!isValid) throw invalid(`${file} is not the cluster.json of a seqsvr dev cluster of this version`);
   return { ...(record as ClusterRecord), ports: record?.ports ?? {} };
 }
 
-/** Throws INVALID_ARGUMENT when the data was made with another number of stores than asked for. */
-export function checkStores(record: ClusterRecord, asked: number | undefined): void {
-  if (asked === undefined || asked === record.stores) return;
+/** Throws INVALID_ARGUMENT if the cluster was created with a different number of stores than requested. */
+export function checkStores(record: ClusterRecord, requested: number | undefined): void {
+  if (requested === undefined || requested === record.stores) return;
   throw invalid(
-    `this data was made with --stores ${record.stores} and keeps them: a restart does not change who votes, got --stores ${asked}; ` +
-      `start with --stores ${record.stores}, or with other data (--data DIR)`,
+    `this data was made with --stores ${record.stores} and a restart cannot change the Raft membership, got --stores ${requested}; ` +
+      `start with --stores ${record.stores}, or use another folder (--data DIR)`,
   );
 }
 
-/** Throws INVALID_ARGUMENT unless it is a port, or 0 for any. */
+/** Throws INVALID_ARGUMENT unless `port` is in [0, 65535]. */
 export function checkPort(port: number): void {
   if (!Number.isInteger(port) || port < 0 || port > 65_535) throw invalid(`--port must be a whole number in [0, 65535], got ${show(port)}`);
 }
 
-/** Every process of the cluster, stores first. */
-export function layOut(options: { readonly stores: number; readonly allocs: number }): readonly DevNode[] {
+/** Lists the processes of the cluster, stores first. Throws INVALID_ARGUMENT if `allocs` is out of range. */
+export function layOut(options: { readonly stores: number; readonly allocs: number }): readonly NodeSpec[] {
   const { stores, allocs } = options;
   if (!Number.isInteger(allocs) || allocs < 1 || allocs > ALLOCS_MAX) {
     throw invalid(`--allocs must be a whole number in [1, ${ALLOCS_MAX}], got ${show(allocs)}`);
@@ -85,21 +85,24 @@ export function layOut(options: { readonly stores: number; readonly allocs: numb
   return [...nodesOf('store', stores), ...nodesOf('alloc', allocs)];
 }
 
-/** Which ports each listener may get: the remembered one, the usual one above `basePort`, then any. */
-export function portSlotsOf(nodes: readonly DevNode[], options: { readonly ports: ClusterRecord['ports']; readonly basePort: number }): PortSlot[] {
-  return [...nodes.flatMap(listenersOf), { listener: HTTP_DOOR, offset: HTTP_DOOR_OFFSET }].map(({ listener, offset }) => {
-    const remembered = options.ports[listener];
+/** Lists the candidates of each listener: its previous port, its default offset from `basePort`, then any port. */
+export function portCandidatesOf(
+  nodes: readonly NodeSpec[],
+  options: { readonly ports: ClusterRecord['ports']; readonly basePort: number },
+): PortCandidates[] {
+  return [...nodes.flatMap(listenersOf), { listener: HTTP_PROXY, offset: HTTP_PROXY_OFFSET }].map(({ listener, offset }) => {
+    const previous = options.ports[listener];
     const scanned = Array.from({ length: PORTS_TRIED_MAX }, (_, index) => options.basePort + 100 + index);
-    const usual = [options.basePort + offset, ...scanned].filter((port) => port < EPHEMERAL_PORTS_FROM);
-    // 0, any port that the kernel likes, is the last resort.
-    return { listener, candidates: [...(remembered === undefined ? [] : [remembered]), ...usual, 0] };
+    const defaults = [options.basePort + offset, ...scanned].filter((port) => port < EPHEMERAL_PORTS_FROM);
+    // Port 0, which lets the kernel choose, is the last resort.
+    return { listener, candidates: [...(previous === undefined ? [] : [previous]), ...defaults, 0] };
   });
 }
 
-/** The config file of one node, as YAML. `ports` has every listener of `nodes`. */
+/** Returns the config file of one node as YAML. `ports` must include every listener of `nodes`. */
 export function configOf(
-  node: DevNode,
-  cluster: { readonly record: ClusterRecord; readonly nodes: readonly DevNode[]; readonly ports: ClusterRecord['ports']; readonly dataDir: string },
+  node: NodeSpec,
+  cluster: { readonly record: ClusterRecord; readonly nodes: readonly NodeSpec[]; readonly ports: ClusterRecord['ports']; readonly dataDir: string },
 ): string {
   const addressOf = (listener: string): string => `${HOST}:${cluster.ports[listener]}`;
   const stores = cluster.nodes.filter(({ role }) => role === 'store');
@@ -110,7 +113,7 @@ export function configOf(
           role: 'alloc',
           name: node.name,
           listen,
-          httpListen: addressOf(httpOf(node.name)),
+          httpListen: addressOf(httpListenerOf(node.name)),
           dataDir: cluster.dataDir,
           stores: stores.map(({ name }) => addressOf(name)),
         }
@@ -121,38 +124,43 @@ export function configOf(
           nodeId: node.id,
           dataDir: cluster.dataDir,
           listen,
-          peerListen: addressOf(peerOf(node)),
-          members: stores.map((store) => ({ id: store.id, name: store.name, peerAddress: addressOf(peerOf(store)), address: addressOf(store.name) })),
+          peerListen: addressOf(peerListenerOf(node)),
+          members: stores.map((store) => ({
+            id: store.id,
+            name: store.name,
+            peerAddress: addressOf(peerListenerOf(store)),
+            address: addressOf(store.name),
+          })),
           geometry: cluster.record.geometry,
           awaitAllocs: cluster.nodes.length - stores.length,
         };
-  return `# Written by seqsvr dev at each start; changes do not last.\n${stringify(config)}`;
+  return `# Written by seqsvr dev at each start; edits are overwritten.\n${stringify(config)}`;
 }
 
-function nodesOf(role: DevNode['role'], count: number): DevNode[] {
+function nodesOf(role: NodeSpec['role'], count: number): NodeSpec[] {
   return Array.from({ length: count }, (_, index) => ({ name: `${role}-${index + 1}`, role, id: index + 1 }));
 }
 
-/** Offsets from the front door's port: stores +1.., their peer listeners +11.., AllocSvrs +21.., their HTTP gateways +41... */
-function listenersOf(node: DevNode): { readonly listener: string; readonly offset: number }[] {
+/** Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41 for gateways. */
+function listenersOf(node: NodeSpec): { readonly listener: string; readonly offset: number }[] {
   if (node.role === 'alloc') {
     return [
       { listener: node.name, offset: 20 + node.id },
-      { listener: httpOf(node.name), offset: 40 + node.id },
+      { listener: httpListenerOf(node.name), offset: 40 + node.id },
     ];
   }
   return [
     { listener: node.name, offset: node.id },
-    { listener: peerOf(node), offset: 10 + node.id },
+    { listener: peerListenerOf(node), offset: 10 + node.id },
   ];
 }
 
-/** The listener of an AllocSvr's HTTP gateway. */
-export function httpOf(alloc: string): string {
+/** Returns the listener name of an AllocSvr's HTTP gateway. */
+export function httpListenerOf(alloc: string): string {
   return `${alloc}-http`;
 }
 
-function peerOf(node: DevNode): string {
+function peerListenerOf(node: NodeSpec): string {
   return `${node.name}-peer`;
 }
 

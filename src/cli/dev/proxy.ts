@@ -2,42 +2,42 @@ import { createConnection, createServer, type Server, type Socket } from 'node:n
 import type { Clock } from '../../base/clock.js';
 import { messageOf, SeqError } from '../../base/errors.js';
 
-/** Connections at once; more are refused by closing them. */
+/** The maximum concurrent connections. Further connections are closed immediately. */
 const CONNECTIONS_MAX = 2_000;
 /** How long one AllocSvr may take to accept a connection, in ms, before the next one is tried. */
-const CONNECT_LIMIT_MS = 1_000;
+const CONNECT_TIMEOUT_MS = 1_000;
 
-export interface FrontDoorOptions {
-  /** 0: any free port. */
+export interface TcpProxyOptions {
+  /** 0 selects any free port. */
   readonly port: number;
-  /** Ports on loopback that serve now, asked anew for each connection. */
+  /** Returns the loopback ports that are serving. It is called for each new connection. */
   readonly targets: () => readonly number[];
   readonly clock: Clock;
 }
 
-/** One address for a dev cluster: forwards each connection, byte by byte, to an AllocSvr that lives. */
-export class FrontDoor {
+/** Gives a dev cluster a single address by forwarding TCP connections to the live AllocSvrs, round-robin. */
+export class TcpProxy {
   readonly #server: Server;
-  readonly #options: FrontDoorOptions;
+  readonly #options: TcpProxyOptions;
   readonly #sockets = new Set<Socket>();
-  #turn = 0;
+  #nextTarget = 0;
 
-  private constructor(options: FrontDoorOptions) {
+  private constructor(options: TcpProxyOptions) {
     this.#options = options;
     this.#server = createServer((socket) => this.#accept(socket));
     this.#server.maxConnections = CONNECTIONS_MAX;
   }
 
-  /** Throws INVALID_ARGUMENT when the port cannot be had. */
-  static async open(options: FrontDoorOptions): Promise<FrontDoor> {
-    const door = new FrontDoor(options);
+  /** Throws INVALID_ARGUMENT if the port cannot be bound. */
+  static async open(options: TcpProxyOptions): Promise<TcpProxy> {
+    const proxy = new TcpProxy(options);
     await new Promise<void>((resolve, reject) => {
-      door.#server.once('error', (cause) => reject(refusal(options.port, cause)));
-      door.#server.listen({ port: options.port, host: '127.0.0.1' }, resolve);
+      proxy.#server.once('error', (cause) => reject(listenError(options.port, cause)));
+      proxy.#server.listen({ port: options.port, host: '127.0.0.1' }, resolve);
     });
-    // Accepting fails when file descriptors run out: that one caller is lost, the door stays open.
-    door.#server.on('error', () => undefined);
-    return door;
+    // accept() fails when file descriptors run out. That connection is lost, but the proxy keeps listening.
+    proxy.#server.on('error', () => undefined);
+    return proxy;
   }
 
   get port(): number {
@@ -45,25 +45,25 @@ export class FrontDoor {
     return typeof bound === 'object' && bound !== null ? bound.port : 0;
   }
 
-  /** Closes the door and cuts every connection through it. */
+  /** Stops listening and closes all connections. */
   async close(): Promise<void> {
     for (const socket of this.#sockets) socket.destroy();
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
   }
 
   #accept(socket: Socket): void {
-    this.#keep(socket);
+    this.#track(socket);
     const targets = this.#options.targets();
-    this.#turn = (this.#turn + 1) % Math.max(1, targets.length);
-    this.#forward(socket, [...targets.slice(this.#turn), ...targets.slice(0, this.#turn)]);
+    this.#nextTarget = (this.#nextTarget + 1) % Math.max(1, targets.length);
+    this.#forward(socket, [...targets.slice(this.#nextTarget), ...targets.slice(0, this.#nextTarget)]);
   }
 
-  /** Tries the first of `targets`, then the others. Nothing was read from the caller yet, so trying again is safe. */
+  /** Tries `targets` in order. Retrying is safe because nothing has been read from the client yet. */
   #forward(socket: Socket, targets: readonly number[]): void {
     const [target, ...others] = targets;
     if (target === undefined || socket.destroyed) return void socket.destroy();
-    const upstream = this.#keep(createConnection({ port: target, host: '127.0.0.1' }));
-    const cancel = this.#options.clock.after(CONNECT_LIMIT_MS, () => upstream.destroy());
+    const upstream = this.#track(createConnection({ port: target, host: '127.0.0.1' }));
+    const cancel = this.#options.clock.after(CONNECT_TIMEOUT_MS, () => upstream.destroy());
     let isConnected = false;
     upstream.once('connect', () => {
       cancel();
@@ -80,16 +80,16 @@ export class FrontDoor {
     socket.once('close', () => upstream.destroy());
   }
 
-  #keep(socket: Socket): Socket {
+  #track(socket: Socket): Socket {
     this.#sockets.add(socket);
-    // A broken connection also closes, and that is what both ends act on.
+    // An error is always followed by 'close', whose handlers clean up both sides.
     socket.on('error', () => undefined);
     socket.once('close', () => this.#sockets.delete(socket));
     return socket;
   }
 }
 
-/** True when nobody listens on this loopback port. 0 is always free. */
+/** True if this loopback port can be bound. Port 0 is always free. */
 export function isPortFree(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const probe = createServer();
@@ -98,7 +98,7 @@ export function isPortFree(port: number): Promise<boolean> {
   });
 }
 
-/** A loopback port that the kernel says is free now. */
+/** Asks the kernel for a loopback port that is currently free. */
 export function anyFreePort(): Promise<number> {
   return new Promise((resolve, reject) => {
     const probe = createServer();
@@ -110,7 +110,7 @@ export function anyFreePort(): Promise<number> {
   });
 }
 
-function refusal(port: number, cause: Error & { readonly code?: string }): SeqError {
+function listenError(port: number, cause: Error & { readonly code?: string }): SeqError {
   const why =
     cause.code === 'EADDRINUSE'
       ? `port ${port} is in use by another process; stop it, or choose another with --port N (0: any free one)`

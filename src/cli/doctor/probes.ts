@@ -6,27 +6,27 @@ import { type Clock, type Instant, sleep } from '../../base/clock.js';
 import type { Random } from '../../base/random.js';
 import { findTimeDaemon, type TimeDaemon } from './time-daemon.js';
 
-/** Writes with fsync that are timed at most, and for how long, in ms. */
+/** The fsync probe stops after this many writes or this much time, whichever comes first. */
 const SYNCS_MAX = 50;
 const SYNCS_LIMIT_MS = 3_000;
 const BLOCK_BYTES = 4_096;
 const READINGS = 11;
 const READ_EVERY_MS = 100;
 const TIMEDATECTL_LIMIT_MS = 2_000;
-/** What statfs calls a file system that is memory. */
+/** The statfs types of the in-memory file systems tmpfs and ramfs. */
 const TMPFS_TYPES: ReadonlySet<number> = new Set([0x01021994, 0x858458f6]);
 
-/** What the doctor touches of the machine. A test brings one that fails on demand. */
+/** The doctor's access to the machine. Tests inject a fake that fails on demand. */
 export interface Probes {
   readonly clock: Clock;
-  /** How long each of some writes with fsync in `folder` took, in ms. Rejects when it cannot be written there. */
+  /** Times a series of fsynced writes in `folder`, in ms. Rejects if the directory is not writable. */
   syncTimes(folder: string): Promise<number[]>;
-  room(folder: string): { readonly freeBytes: number; readonly sizeBytes: number; readonly isMemory: boolean };
-  /** Undefined: not known. */
+  diskSpace(folder: string): { readonly freeBytes: number; readonly sizeBytes: number; readonly isMemory: boolean };
+  /** Returns `undefined` if the limit is unknown. */
   openFilesMax(): number | undefined;
-  /** Undefined: not known. */
+  /** Resolves to `undefined` if the status is unknown. */
   isClockSynced(): Promise<boolean | undefined>;
-  /** Undefined: none is seen from here. */
+  /** Returns `undefined` if no time daemon is visible. */
   timeDaemon(): TimeDaemon | undefined;
 }
 
@@ -34,17 +34,17 @@ export function realProbes({ clock, random }: { readonly clock: Clock; readonly 
   return {
     clock,
     syncTimes: (folder) => timeSyncs(join(folder, `.seqsvr-doctor-${random.id128()}`), clock),
-    room(folder) {
+    diskSpace(folder) {
       const { bavail, blocks, bsize, type } = statfsSync(folder);
       return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize, isMemory: TMPFS_TYPES.has(type) };
     },
     openFilesMax: () => (existsSync('/proc/self/limits') ? softLimitIn(readFileSync('/proc/self/limits', 'utf8')) : undefined),
-    isClockSynced: askTimedatectl,
+    isClockSynced: queryTimedatectl,
     timeDaemon: () => findTimeDaemon(),
   };
 }
 
-/** All three clocks, again and again for a second. */
+/** Samples all three clocks for one second. */
 export async function readClocks(clock: Clock): Promise<Instant[]> {
   const readings = [clock.now()];
   while (readings.length < READINGS) {
@@ -54,14 +54,14 @@ export async function readClocks(clock: Clock): Promise<Instant[]> {
   return readings;
 }
 
-/** The folder itself, or the nearest one above it that is there: what is measured must not make a data directory. */
+/** Returns `folder` or its nearest existing ancestor, because a probe must not create the data directory. */
 export function existingFolder(folder: string): string {
   let at = resolve(folder);
   while (!existsSync(at) && dirname(at) !== at) at = dirname(at);
   return at;
 }
 
-/** The soft limit of `/proc/self/limits`; undefined when it is not there. Unlimited is Infinity. Pure. */
+/** Parses the soft open-file limit from /proc/self/limits: Infinity if unlimited, `undefined` if not listed. */
 export function softLimitIn(text: string): number | undefined {
   const soft = /^Max open files\s+(\d+|unlimited)\s/m.exec(text)?.[1];
   if (soft === undefined) return undefined;
@@ -74,7 +74,7 @@ async function timeSyncs(path: string, clock: Clock): Promise<number[]> {
     const block = Buffer.alloc(BLOCK_BYTES, 0x73);
     const timesMs: number[] = [];
     const endMs = clock.nowMs() + SYNCS_LIMIT_MS;
-    // Each write makes the file longer, so that a sync has more than a time stamp to keep.
+    // Each write extends the file, so that fsync has to persist more than a timestamp.
     for (let at = 0; at < SYNCS_MAX && clock.nowMs() < endMs; at += 1) {
       const begunMs = clock.nowMs();
       await file.write(block, 0, BLOCK_BYTES, at * BLOCK_BYTES);
@@ -88,12 +88,12 @@ async function timeSyncs(path: string, clock: Clock): Promise<number[]> {
   }
 }
 
-/** Only systemd's word is asked for: without it nobody knows. */
-function askTimedatectl(): Promise<boolean | undefined> {
+/** Only systemd is queried. Without it the result is `undefined`. */
+function queryTimedatectl(): Promise<boolean | undefined> {
   return new Promise((done) => {
-    execFile('timedatectl', ['show', '--property=NTPSynchronized', '--value'], { timeout: TIMEDATECTL_LIMIT_MS }, (error, said) => {
-      const word = said.trim();
-      done(error !== null || !/^(yes|no)$/.test(word) ? undefined : word === 'yes');
+    execFile('timedatectl', ['show', '--property=NTPSynchronized', '--value'], { timeout: TIMEDATECTL_LIMIT_MS }, (error, stdout) => {
+      const value = stdout.trim();
+      done(error !== null || !/^(yes|no)$/.test(value) ? undefined : value === 'yes');
     });
   });
 }

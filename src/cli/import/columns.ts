@@ -1,21 +1,21 @@
 import { SeqError, show } from '../../base/errors.js';
 
-/** Which fields of a row count. */
+/** The column layout of an imported table. */
 export interface Columns {
-  /** Both from 0. */
+  /** The zero-based indexes of the uid and number columns. */
   readonly uid: number;
   readonly seq: number;
-  /** How many columns there are; fields behind them are blank. */
+  /** The number of columns. Any further fields must be blank. */
   readonly width: number;
-  /** How many fields the first row has, blank ones at its end included. */
+  /** The number of fields in the first row, including trailing blank ones. */
   readonly fieldCount: number;
-  /** What a query calls the two. */
+  /** The SQL names of the two columns, for the queries that errors suggest. */
   readonly names: { readonly uid: string; readonly seq: string };
-  /** The column that holds how long a segment is. Undefined: there is none, or names say what the others are. */
+  /** The index of the segment length column, or `undefined` if there is none or the table has column names. */
   readonly step: number | undefined;
 }
 
-/** What columns are called that hold the uid, and those that hold the number: a better name first, as a table has several that would do. */
+/** Patterns for the names of the uid and number columns, best first, because several columns may match. */
 const UID_NAMES = [
   /^uid$/,
   /^(?:biz_?(?:tag|type)|(?:user|account|member|customer|owner|player|tenant|chat|conversation|room|group|channel)(?:_?(?:id|uid|no|key))?)$/,
@@ -26,73 +26,73 @@ const SEQ_NAMES = [
   /^(?:max|(?:max|last|latest|highest|cur|curr|current|next)_?(?:(?:msg|message|order|issued|used)_?)?(?:id|seq|sequence|seq_?(?:id|no|num)|val|value|no|num|number|counter)|(?:seq|sequence)_?(?:id|no|num|number|val|value))$/,
   /^(?:val|value|num|number|counter)$/,
 ];
-/** Names of columns that hold neither, though nothing else may be left. A count is too low wherever numbers were skipped. */
+/** Names that are never inferred by elimination. A row count, for example, is too low if numbers were skipped. */
 const OTHER_NAMES =
   /^(?:|id|row|index|count.*|(?:min|begin|start|first)(?:_.*)?|step|delta|remainder|increment.*|version|description|note|comment|remarks?|time|date|.*_(?:time|date|at))$/;
 
-const UNNAMED = { uid: 'name', seq: 'max_id' };
+const DEFAULT_NAMES = { uid: 'name', seq: 'max_id' };
 
-/** True for a row that says what its columns are: no field of it could be a number, a date or a NULL. */
+/** True if the row is a header, i.e. no field looks like a number, a date or a NULL. */
 export function isHeader(cells: readonly string[]): boolean {
   return !cells.some((cell) => /^[^\p{L}]*\p{N}[^\p{L}]*$|^[\d.,]+e[+-]?\d+$|^\\N$/iu.test(cell));
 }
 
-/** By the names in a header. Throws INVALID_ARGUMENT, with `where`, unless they say which column is which. */
-export function columnsNamed(header: readonly string[], where: string): Columns {
-  const names = header.map(plain);
+/** Finds the columns by name. Throws INVALID_ARGUMENT, prefixed with `where`, if the names are ambiguous. */
+export function columnsByName(header: readonly string[], where: string): Columns {
+  const names = header.map(normalizeName);
   const uid = bestOf(UID_NAMES, names);
   const seq = bestOf(SEQ_NAMES, names);
   const others = names.flatMap((name, at) => (OTHER_NAMES.test(name) || at === uid || at === seq ? [] : [at]));
-  // Queries name one of the two after what they compute, such as CASE or substr.
-  const [left] = others.length === 1 && (uid === undefined) !== (seq === undefined) ? others : [];
-  const found = { uid: uid ?? left, seq: seq ?? left };
+  // A computed column is named after its expression, such as CASE or substr, so infer it by elimination.
+  const [remaining] = others.length === 1 && (uid === undefined) !== (seq === undefined) ? others : [];
+  const found = { uid: uid ?? remaining, seq: seq ?? remaining };
   if (found.uid === undefined || found.seq === undefined || found.uid === found.seq) {
-    const rule = 'name them uid and seq, in the file or with AS in the query, or say what each column is with --columns';
+    const rule = 'name them uid and seq, in the file or with AS in the query, or name each column with --columns';
     throw invalid(`${where}: which column is the uid, and which the number? there are ${header.map(show).join(', ')}: ${rule}`);
   }
-  const called = { uid: columnIn(header[found.uid]) ?? UNNAMED.uid, seq: columnIn(header[found.seq]) ?? UNNAMED.seq };
-  // Of MyCat: the number is where the last range begins.
-  const length = columnIn(header[names.findIndex((name) => name.startsWith('increment'))]);
+  const sqlNames = { uid: sqlNameOf(header[found.uid]) ?? DEFAULT_NAMES.uid, seq: sqlNameOf(header[found.seq]) ?? DEFAULT_NAMES.seq };
+  // In MyCat's table the number is the start of the last reserved range, not its end.
+  const length = sqlNameOf(header[names.findIndex((name) => name.startsWith('increment'))]);
   if (length !== undefined) {
-    const end = `${called.seq} + ${length}`;
-    throw invalid(`${where}: numbers up to ${end} may be handed out: let the query print ${called.uid} AS uid, ${end} AS seq`);
+    const end = `${sqlNames.seq} + ${length}`;
+    throw invalid(`${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS uid, ${end} AS seq`);
   }
-  return { uid: found.uid, seq: found.seq, names: called, step: undefined, ...sizeOf(header) };
+  return { uid: found.uid, seq: found.seq, names: sqlNames, step: undefined, ...sizeOf(header) };
 }
 
-/** By the first row where there are no names: uid, then number. Throws INVALID_ARGUMENT, with `where`, when there may be another order. */
-export function columnsUnnamed(cells: readonly string[], where: string): Columns {
+/** Assumes the order uid, number for a table without a header. Throws INVALID_ARGUMENT above three columns. */
+export function columnsByPosition(cells: readonly string[], where: string): Columns {
   const size = sizeOf(cells);
-  if (size.width > 3) throw unnamed(size.width, where);
-  return { uid: 0, seq: 1, names: UNNAMED, step: size.width === 3 ? 2 : undefined, ...size };
+  if (size.width > 3) throw ambiguousColumns(size.width, where);
+  return { uid: 0, seq: 1, names: DEFAULT_NAMES, step: size.width === 3 ? 2 : undefined, ...size };
 }
 
 /**
- * Three columns without names are a segment table (`biz_tag, max_id, step`) or anything else, such as a row's own id, a uid and a number. All rows together
- * tell: segments of one length end a whole number of lengths apart.
+ * Verifies that three unnamed columns are a segment table (`biz_tag, max_id, step`) and not, say, a row id, a uid and a
+ * number. In a segment table all rows have the same step, and their ends differ by multiples of that step.
  */
 export class SegmentRows {
   #first: { readonly end: bigint; readonly step: bigint; readonly where: string } | undefined;
   #count = 0;
-  /** Of the first row that is in no segment table. */
-  #other: string | undefined;
+  /** The location of the first row that does not fit a segment table. */
+  #firstMismatch: string | undefined;
 
   add({ end, step }: { readonly end: bigint; readonly step: string }, where: string): void {
     const length = /^\d{1,10}$/.test(step) ? BigInt(step) : 0n;
     const first = (this.#first ??= { end, step: length, where });
-    if (length < 2n || length !== first.step || end < length || (end - first.end) % length !== 0n) this.#other ??= where;
+    if (length < 2n || length !== first.step || end < length || (end - first.end) % length !== 0n) this.#firstMismatch ??= where;
     this.#count += 1;
   }
 
-  /** After the last row. Throws INVALID_ARGUMENT with the first row that does not fit; one alone would fit anything. */
+  /** Call after the last row. Throws INVALID_ARGUMENT if a row does not fit, or if there is only one row to go by. */
   finish(): void {
-    const where = this.#other ?? (this.#count === 1 ? this.#first?.where : undefined);
-    if (where !== undefined) throw unnamed(3, where);
+    const where = this.#firstMismatch ?? (this.#count === 1 ? this.#first?.where : undefined);
+    if (where !== undefined) throw ambiguousColumns(3, where);
   }
 }
 
-/** The name as a query has it. Undefined: it has none, or is computed. */
-function columnIn(name: string | undefined): string | undefined {
+/** Returns the name if it is a plain SQL identifier, or `undefined` for an unnamed or computed column. */
+function sqlNameOf(name: string | undefined): string | undefined {
   return name !== undefined && /^\w{1,64}$/.test(name) ? name : undefined;
 }
 
@@ -100,7 +100,7 @@ function sizeOf(cells: readonly string[]): Pick<Columns, 'width' | 'fieldCount'>
   return { width: cells.findLastIndex((cell) => cell !== '') + 1, fieldCount: cells.length };
 }
 
-/** The best name that is there. Undefined: none, or two that are as good as each other. */
+/** Returns the index of the best-ranked name, or `undefined` if there is no match or a tie. */
 function bestOf(ranks: readonly RegExp[], names: readonly string[]): number | undefined {
   for (const rank of ranks) {
     const found = names.flatMap((name, at) => (rank.test(name) ? [at] : []));
@@ -109,8 +109,8 @@ function bestOf(ranks: readonly RegExp[], names: readonly string[]): number | un
   return undefined;
 }
 
-/** `MAX(id)`, `maxId` and `Max ID` are one name: max_id. */
-function plain(name: string): string {
+/** Normalises `MAX(id)`, `maxId` and `Max ID` to `max_id`. */
+function normalizeName(name: string): string {
   return name
     .replaceAll(/(\p{Ll})(\p{Lu})/gu, '$1_$2')
     .toLowerCase()
@@ -118,8 +118,8 @@ function plain(name: string): string {
     .replaceAll(/^_|_$/g, '');
 }
 
-function unnamed(width: number, where: string): SeqError {
-  const rule = 'let the query print two, uid and number, or names above them (CSV HEADER), or say what each is with --columns';
+function ambiguousColumns(width: number, where: string): SeqError {
+  const rule = 'select only uid and number, add a header row (CSV HEADER), or name each column with --columns';
   return invalid(`${where}: ${width} columns and no names, so which is the uid, and which the number? ${rule}`);
 }
 

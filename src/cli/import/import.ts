@@ -1,4 +1,3 @@
-import { createReadStream } from 'node:fs';
 import { ADVANCE_MAX } from '../../alloc/counters/counters.js';
 import { every, systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
@@ -9,87 +8,89 @@ import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
 import { connect } from '../commands/seq.js';
 import type { ConnectionArgs } from '../connection.js';
 import { print } from '../output.js';
-import { confirm, type Voices } from '../terminal.js';
+import { confirm, type Streams } from '../terminal.js';
 import { type Pair, type SourceCounter, SourceCounters } from './counters.js';
+import { readFileChunks, readCommandOutput } from './input.js';
 import { redisName } from './redis-options.js';
 import type { RedisSource } from './redis.js';
-import { printedBy } from './tables.js';
 
-/** Calls that are under way at once. */
-const BATCH = 1_000;
-/** A counter rises by at most 2^40 a step; further than so many steps nothing was ever counted, and a slip would burn numbers for good. */
+/** The maximum calls in flight. */
+const BATCH_SIZE = 1_000;
+/**
+ * The maximum advances per uid, of up to 2^40 each. No real counter needs more, and a mistaken value would use up
+ * numbers irreversibly.
+ */
 const STEPS_MAX = 64;
-const LIFT_MAX = ADVANCE_MAX * BigInt(STEPS_MAX);
-/** Up to here the numbers in between are taken; further, the counter is advanced. */
-const TAKEN_MAX = 4n * BigInt(RANGE_COUNT_MAX);
+const TOTAL_ADVANCE_MAX = ADVANCE_MAX * BigInt(STEPS_MAX);
+/** A gap up to this size is closed by allocating and discarding numbers. A larger gap is closed by advance(). */
+const SKIP_MAX = 4n * BigInt(RANGE_COUNT_MAX);
 const EXAMPLES_MAX = 10;
 const PROGRESS_EVERY_MS = 1_000;
 
-/** Lines of one table; a row of a later one is told from them by what lies above it. */
+/** A row id is table index x LINES_MAX + line. */
 const LINES_MAX = 2 ** 40;
 
 export type ImportSource =
   | { readonly type: 'redis'; readonly redis: Omit<RedisSource, 'onIgnored'> }
-  /** Lines of these files; '-': of standard input. */
+  /** Reads these files. '-' is standard input. */
   | { readonly type: 'files'; readonly files: readonly string[]; readonly columns: readonly string[] | undefined }
-  /** Lines that commands of the shell print. They are run again to compare. */
+  /** Reads the output of shell commands. They are run a second time for the comparison. */
   | { readonly type: 'commands'; readonly commands: readonly string[]; readonly columns: readonly string[] | undefined };
 
 export interface ImportArgs extends ConnectionArgs {
   readonly source: ImportSource;
-  /** Added to each number: what the source may hand out until it is stopped. */
+  /** Added to each number, as headroom for what the source still issues before it is stopped. */
   readonly margin: bigint;
-  /** apply: lift, then compare; shadow: compare; dry-run: read and check. */
+  /** `apply` advances and then compares, `shadow` only compares, and `dry-run` only reads and validates. */
   readonly mode: 'apply' | 'shadow' | 'dry-run';
   readonly isConfirmed: boolean;
 }
 
 /**
- * `seqctl import`: lifts the counter of each uid to what another system has handed out, forward only, and compares afterwards. Repeating it
- * is harmless. All is read and checked BEFORE the first counter is lifted. Exit code 1 when a counter stands below the number of the source: then a
- * next number could be one that the source gave.
+ * `seqctl import` advances each uid's counter to the highest number that another system has issued, then compares the
+ * two. Counters only move forward, so repeating an import is safe. All input is read and validated BEFORE the first
+ * counter is advanced. The exit code is 1 if a counter is below its source, because its next number could be a
+ * duplicate.
  */
-export async function importCounters(args: ImportArgs, voices: Voices): Promise<number> {
+export async function importCounters(args: ImportArgs, voices: Streams): Promise<number> {
   const { source, mode, margin } = args;
   if (mode === 'apply') {
-    const consequence = `this lifts the counters of all uids in ${nameOf(source)}, forward only: it cannot be taken back`;
+    const consequence = `this advances the counters of all uids in ${nameOf(source)}, forward only: it cannot be undone`;
     await confirm({ consequence, word: `import`, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
   }
   await using client = await connect(args);
-  const tally = new Tally();
-  const stop = voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(tally.progress)) : () => undefined;
+  const state = new ImportState();
+  const stop = voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress)) : () => undefined;
   try {
-    const tables = await tablesOf(source, tally);
-    await readAll(tables, tally);
-    if (mode !== 'shadow') await inBatches(tally, 'checked', (counter) => check(client, counter, { margin, tables }));
+    const tables = await tablesOf(source, state);
+    await readAll(tables, state);
+    if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
     if (mode === 'apply') {
-      await inBatches(tally, 'lifted', async (counter) => tally.highest(await lift(client, counter.uid, counter.seq + margin)));
-      // The source may have gone on meanwhile.
-      if (source.type !== 'files') await readAll(tables, tally);
+      await inBatches(state, 'advanced', async (counter) => state.highest(await advanceTo(client, counter.uid, counter.seq + margin)));
+      // The source may have issued more numbers in the meantime.
+      if (source.type !== 'files') await readAll(tables, state);
     }
-    if (mode !== 'dry-run') await inBatches(tally, 'compared', async (counter) => tally.compared(counter, await currentOf(client, counter, tables)));
+    if (mode !== 'dry-run') await inBatches(state, 'compared', async (counter) => state.compared(counter, await currentOf(client, counter, tables)));
   } catch (error) {
-    throw SeqError.is(error) && tally.hasLifted
-      ? error.with({ message: `${error.message} (${tally.progress}; run it again: what was lifted stays)` })
+    throw SeqError.is(error) && state.hasAdvanced
+      ? error.with({ message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)` })
       : error;
   } finally {
     stop();
   }
-  const body = { source: nameOf(source), mode, margin, ...tally.result(mode) };
-  print(voices.output, args.output, { kind: 'Import', body, table: tableOf(body) });
-  // The bump of a restore follows from rates, and this was none.
+  const body = { source: nameOf(source), mode, margin, ...state.result(mode) };
+  print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
+  // A restore estimates its bump from allocation rates, which do not include imports.
   if (mode === 'apply')
-    voices.output.talk(
-      "save a snapshot now ('seqctl snapshot save FILE'): a restore of an older one does not know how far these counters were lifted",
-    );
+    voices.output.talk("save a snapshot now ('seqctl snapshot save FILE'): restoring an older snapshot would not account for the imported numbers");
   return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
 }
 
-/** What happened so far, and what stands below the source. */
-class Tally {
+/** The counters read from the source, the progress of the import, and the result of the comparison. */
+class ImportState {
   readonly counters = new SourceCounters();
-  hasLifted = false;
-  #step: 'read' | 'checked' | 'lifted' | 'compared' = 'read';
+  hasAdvanced = false;
+  #step: 'read' | 'checked' | 'advanced' | 'compared' = 'read';
   #doneCount = 0;
   #ignoredCount = 0;
   #ignoredKey: string | undefined;
@@ -98,10 +99,10 @@ class Tally {
   readonly #behind: { readonly uid: bigint; readonly source: bigint; readonly current: bigint }[] = [];
   #leastAhead: bigint | undefined;
 
-  begin(step: 'checked' | 'lifted' | 'compared'): void {
+  begin(step: 'checked' | 'advanced' | 'compared'): void {
     this.#step = step;
     this.#doneCount = 0;
-    this.hasLifted ||= step === 'lifted';
+    this.hasAdvanced ||= step === 'advanced';
   }
 
   done(): void {
@@ -109,8 +110,8 @@ class Tally {
   }
 
   ignored(key: string): void {
-    // The second reading meets the same keys.
-    if (this.hasLifted) return;
+    // The second pass over the source sees the same keys again.
+    if (this.hasAdvanced) return;
     this.#ignoredCount += 1;
     this.#ignoredKey ??= key;
   }
@@ -143,28 +144,28 @@ class Tally {
   }
 }
 
-/** What pairs come from: a file, a command, a Redis. */
+/** One input of an import: a file, a command or a Redis. */
 interface Table {
   readonly name: string;
   readonly read: () => AsyncGenerator<Pair>;
-  /** Of a pair, for errors. */
+  /** Returns the location of a counter in the input, for error messages. */
   readonly whereOf: (pair: Pick<Pair, 'uid' | 'line'>) => string;
 }
 
-/** Loads what reads them, and no more: no other command pays for these packages. */
-async function tablesOf(source: ImportSource, tally: Tally): Promise<Table[]> {
+/** Imports only the reader that the source needs, because the readers depend on optional packages. */
+async function tablesOf(source: ImportSource, state: ImportState): Promise<Table[]> {
   if (source.type === 'redis') {
     const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.js'));
     const { redis } = source;
-    const read = () => redisPairs({ ...redis, onIgnored: (key) => tally.ignored(key) });
+    const read = () => redisPairs({ ...redis, onIgnored: (key) => state.ignored(key) });
     return [{ name: nameOf(source), read, whereOf: ({ uid }) => `redis key ${show(`${redis.prefix}${uid}`)}` }];
   }
   const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.js'));
   const texts =
     source.type === 'commands'
-      ? source.commands.map((command) => ({ name: 'what the command prints', chunks: () => printedBy(command) }))
+      ? source.commands.map((command) => ({ name: 'command output', chunks: () => readCommandOutput(command) }))
       : source.files.map((file) =>
-          file === '-' ? { name: 'standard input', chunks: () => process.stdin } : { name: file, chunks: () => chunksOf(file) },
+          file === '-' ? { name: 'standard input', chunks: () => process.stdin } : { name: file, chunks: () => readFileChunks(file) },
         );
   return texts.map(({ name, chunks }) => ({
     name,
@@ -173,58 +174,55 @@ async function tablesOf(source: ImportSource, tally: Tally): Promise<Table[]> {
   }));
 }
 
-/** Throws INVALID_ARGUMENT when the install left it out. */
+/** Throws INVALID_ARGUMENT if the package is not installed. */
 async function optionalPackage<Loaded>(name: string, load: () => Promise<Loaded>): Promise<Loaded> {
   try {
     return await load();
   } catch (cause) {
     if (!hasCode(cause, 'ERR_MODULE_NOT_FOUND') || !messageOf(cause).includes(name)) throw cause;
-    throw new SeqError('INVALID_ARGUMENT', `this import needs the package ${name}, which this install has left out: npm install ${name}`, { cause });
+    throw new SeqError('INVALID_ARGUMENT', `this import needs the package ${name}, which is not installed: npm install ${name}`, { cause });
   }
 }
 
-async function* chunksOf(file: string): AsyncGenerator<Uint8Array> {
-  try {
-    yield* createReadStream(file) as AsyncIterable<Uint8Array>;
-  } catch (cause) {
-    throw new SeqError('INVALID_ARGUMENT', hasCode(cause, 'ENOENT') ? `there is no file ${file}` : `${file} cannot be read: ${messageOf(cause)}`, {
-      cause,
-    });
-  }
-}
-
-/** Throws INVALID_ARGUMENT for a table without a counter: a slip in a prefix or a query must not look like a proof. */
-async function readAll(tables: readonly Table[], tally: Tally): Promise<void> {
+/** Throws INVALID_ARGUMENT for an empty table, so that a typo in a prefix or query does not look like success. */
+async function readAll(tables: readonly Table[], state: ImportState): Promise<void> {
   for (const [at, { name, read }] of tables.entries()) {
     let isEmpty = true;
     for await (const { uid, seq, line } of read()) {
-      tally.counters.add({ uid, seq, row: at * LINES_MAX + line });
+      state.counters.add({ uid, seq, row: at * LINES_MAX + line });
       isEmpty = false;
     }
     if (!isEmpty) continue;
-    const { ignoredCount, ignoredExample } = tally.ignoredKeys;
+    const { ignoredCount, ignoredExample } = state.ignoredKeys;
     const others = ignoredCount === 0 ? '' : ` (${ignoredCount} other keys, such as ${show(ignoredExample)})`;
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `there is no counter in ${name}${others}: nothing was ${tally.hasLifted ? 'compared' : 'lifted or compared'}`,
+      `there is no counter in ${name}${others}: nothing was ${state.hasAdvanced ? 'compared' : 'advanced or compared'}`,
     );
   }
 }
 
-/** Never more than one batch of calls on their way at once. The first that fails is thrown when all of its batch are done. */
-async function inBatches(tally: Tally, step: 'checked' | 'lifted' | 'compared', act: (counter: SourceCounter) => Promise<void>): Promise<void> {
-  tally.begin(step);
+/** Applies `act` to every counter, one batch at a time. Throws the first error after its whole batch has settled. */
+async function inBatches(
+  state: ImportState,
+  step: 'checked' | 'advanced' | 'compared',
+  act: (counter: SourceCounter) => Promise<void>,
+): Promise<void> {
+  state.begin(step);
   let batch: SourceCounter[] = [];
-  const run = async (): Promise<void> => {
-    const outcomes = await Promise.allSettled(batch.map(async (counter) => (await act(counter), tally.done())));
+  const flush = async (): Promise<void> => {
+    const outcomes = await Promise.allSettled(batch.map(async (counter) => (await act(counter), state.done())));
     batch = [];
     for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
   };
-  for (const counter of tally.counters) if (batch.push(counter) === BATCH) await run();
-  await run();
+  for (const counter of state.counters) if (batch.push(counter) === BATCH_SIZE) await flush();
+  await flush();
 }
 
-/** Throws OUT_OF_RANGE when there is no such number, INVALID_ARGUMENT when it is too far away or the uid is in no set; both say where it stands in the source. */
+/**
+ * Throws OUT_OF_RANGE if the target exceeds SEQ_MAX, and INVALID_ARGUMENT if it is too far ahead or the uid is in no
+ * set. The error includes the location in the source.
+ */
 async function check(
   client: SeqClient,
   counter: SourceCounter,
@@ -233,11 +231,11 @@ async function check(
   const { uid, seq } = counter;
   const to = seq + margin;
   const where = whereOf(counter, tables);
-  if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `${where}: uid ${uid}: ${seq} and a margin of ${margin} pass ${SEQ_MAX}`);
+  if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `${where}: uid ${uid}: ${seq} and a margin of ${margin} exceed ${SEQ_MAX}`);
   const current = await currentOf(client, counter, tables);
-  if (to - current <= LIFT_MAX) return;
-  const rule = `an import lifts by at most ${LIFT_MAX}, got ${to}: is it a counter?`;
-  throw new SeqError('INVALID_ARGUMENT', `${where}: uid ${uid} stands at ${current}, and ${rule}`);
+  if (to - current <= TOTAL_ADVANCE_MAX) return;
+  const rule = `an import advances by at most ${TOTAL_ADVANCE_MAX}, got ${to}: is it a counter?`;
+  throw new SeqError('INVALID_ARGUMENT', `${where}: uid ${uid} is at ${current}, and ${rule}`);
 }
 
 async function currentOf(client: SeqClient, counter: SourceCounter, tables: readonly Table[]): Promise<bigint> {
@@ -252,38 +250,38 @@ function whereOf({ uid, row }: SourceCounter, tables: readonly Table[]): string 
   return tables[Math.floor(row / LINES_MAX)]?.whereOf({ uid: uid as Pair['uid'], line: row % LINES_MAX }) ?? `uid ${uid}`;
 }
 
-/** As people read it. */
+/** Describes the source for messages. */
 function nameOf(source: ImportSource): string {
   if (source.type === 'redis') return `${redisName(source.redis)}, keys ${source.redis.prefix}UID`;
   if (source.type === 'commands') return source.commands.length === 1 ? 'the command' : `${source.commands.length} commands`;
   return source.files.map((file) => (file === '-' ? 'standard input' : file)).join(', ');
 }
 
-/** Returns where the counter stands then: at `to` or above. */
-async function lift(client: SeqClient, uid: bigint, to: bigint): Promise<bigint> {
+/** Returns the resulting value of the counter, which is at least `to`. */
+async function advanceTo(client: SeqClient, uid: bigint, to: bigint): Promise<bigint> {
   let { seq: current } = await client.current(uid);
   while (current < to)
-    current = to - current > TAKEN_MAX ? await client.advance(uid, least(to, current + ADVANCE_MAX)) : await take(client, uid, to - current);
+    current = to - current > SKIP_MAX ? await client.advance(uid, min(to, current + ADVANCE_MAX)) : await skipNumbers(client, uid, to - current);
   return current;
 }
 
-/** Numbers that nobody is to have. They travel in the frames of all others, so that many uids are lifted in the time of one advance. */
-async function take(client: SeqClient, uid: bigint, count: bigint): Promise<bigint> {
-  const { last } = await client.nextRange(uid, Number(least(count, BigInt(RANGE_COUNT_MAX))));
+/** Allocates and discards numbers. Unlike advance(), these calls share frames, so many uids cost one round trip. */
+async function skipNumbers(client: SeqClient, uid: bigint, count: bigint): Promise<bigint> {
+  const { last } = await client.nextRange(uid, Number(min(count, BigInt(RANGE_COUNT_MAX))));
   return last;
 }
 
-function least(one: bigint, other: bigint): bigint {
+function min(one: bigint, other: bigint): bigint {
   return one < other ? one : other;
 }
 
-function tableOf(body: ReturnType<Tally['result']> & { readonly source: string; readonly mode: ImportArgs['mode'] }): string {
+function summaryText(body: ReturnType<ImportState['result']> & { readonly source: string; readonly mode: ImportArgs['mode'] }): string {
   const { source, mode, uidCount, ignoredCount, ignoredExample, behindCount, behind, leastAhead, highest } = body;
   const lines = [`${uidCount.toLocaleString('en-US')} uids of ${source}; the highest number is ${highest}`];
-  if (ignoredCount > 0) lines.push(`${ignoredCount} keys are no counters of uids and were passed over, such as ${show(ignoredExample)}`);
+  if (ignoredCount > 0) lines.push(`${ignoredCount} keys are not uid counters and were skipped, such as ${show(ignoredExample)}`);
   if (mode === 'dry-run') lines.push('nothing was changed');
-  else if (behindCount === 0) lines.push(`NO OVERLAP: every counter stands at or above its number in the source, by ${leastAhead ?? 0n} at least`);
-  else lines.push(`OVERLAP: ${behindCount.toLocaleString('en-US')} counters stand below the source; stop its writers, and run the import again`);
-  for (const { uid, source: seq, current } of behind) lines.push(`  uid ${uid}: ${seq} there, ${current} here`);
+  else if (behindCount === 0) lines.push(`NO OVERLAP: every counter is at or above its number in the source, by ${leastAhead ?? 0n} at least`);
+  else lines.push(`OVERLAP: ${behindCount.toLocaleString('en-US')} counters are below the source; stop its writers, and run the import again`);
+  for (const { uid, source: seq, current } of behind) lines.push(`  uid ${uid}: ${seq} in the source, ${current} in seqsvr`);
   return `${lines.join('\n')}\n`;
 }

@@ -2,21 +2,27 @@ import { unescape } from 'node:querystring';
 import { optional, SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { splitAddress } from '../../model/address.js';
-import { parseWhole } from '../connection.js';
-import type { RedisSource } from './redis.js';
+import { parseInteger } from '../connection.js';
 
 export const REDIS_PASSWORD_VARIABLE = 'SEQSVR_REDIS_PASSWORD';
 const PORT_DEFAULT = '6379';
 
 export interface RedisAddress {
-  /** An IPv6 address is without brackets. */
+  /** An IPv6 address has no brackets here. */
   readonly host: string;
   readonly port: number;
 }
 
-/** `redis at HOST:PORT`, as messages have it. */
-export function redisName({ host, port }: RedisAddress): string {
-  return `redis at ${host.includes(':') ? `[${host}]` : host}:${port}`;
+/** How to connect to a Redis. Kept apart from redis.ts so that parsing flags does not load the optional ioredis. */
+export interface RedisOptions extends RedisAddress {
+  /** The number of the logical database. */
+  readonly database: number;
+  /** `undefined` selects the default user. */
+  readonly username: string | undefined;
+  /** `undefined` if Redis requires no password. */
+  readonly password: string | undefined;
+  /** `undefined` for a plaintext connection. Without `ca`, Node's default root certificates are used. */
+  readonly tls: { readonly ca?: string; readonly cert?: string; readonly key?: string } | undefined;
 }
 
 export interface RedisFlags {
@@ -28,18 +34,19 @@ export interface RedisFlags {
   readonly 'redis-key'?: string | undefined;
 }
 
-/** How to reach a Redis, from flags and the environment. Throws INVALID_ARGUMENT with the rule, and never with a password. */
-export function parseRedis(flags: RedisFlags): Pick<RedisSource, 'host' | 'port' | 'database' | 'username' | 'password' | 'tls'> {
+/** Reads the connection options from flags and the environment. Throws INVALID_ARGUMENT, never showing a password. */
+export function parseRedis(flags: RedisFlags): RedisOptions {
   const url = /^rediss?:\/\//i.test(flags.redis) ? parseUrl(flags.redis) : undefined;
   const { host, port } = splitAddress(url === undefined ? flags.redis : `${url.hostname}:${url.port || PORT_DEFAULT}`);
-  const flagged = parseWhole('--redis-db', flags['redis-db']);
-  const inUrl = url === undefined || url.pathname.length < 2 ? flagged : parseWhole('the database in the URL of --redis', url.pathname.slice(1));
-  if (flagged !== 0 && flagged !== inUrl) throw invalid(`--redis-db says ${flagged}, and the URL of --redis ${inUrl}`);
-  const files = { ca: textOf(flags['redis-ca']), cert: textOf(flags['redis-cert']), key: textOf(flags['redis-key']) };
+  const inFlag = parseInteger('--redis-db', flags['redis-db']);
+  const inUrl = url === undefined || url.pathname.length < 2 ? inFlag : parseInteger('the database in the URL of --redis', url.pathname.slice(1));
+  if (inFlag !== 0 && inFlag !== inUrl) throw invalid(`--redis-db is ${inFlag}, but the URL of --redis selects ${inUrl}`);
+  const files = { ca: readTlsFile(flags['redis-ca']), cert: readTlsFile(flags['redis-cert']), key: readTlsFile(flags['redis-key']) };
   const hasFiles = Object.values(files).some((file) => file !== undefined);
-  if (hasFiles && url?.protocol === 'redis:') throw invalid('--redis-ca, --redis-cert and --redis-key are for TLS: say rediss:// and not redis://');
+  if (hasFiles && url?.protocol === 'redis:')
+    throw invalid('--redis-ca, --redis-cert and --redis-key are for TLS: use rediss:// instead of redis://');
   return {
-    // Brackets are for what is read, and no part of an IPv6 address.
+    // The brackets belong to the `host:port` notation, not to the IPv6 address.
     host: host.replaceAll(/[[\]]/g, ''),
     port,
     database: inUrl,
@@ -52,13 +59,18 @@ export function parseRedis(flags: RedisFlags): Pick<RedisSource, 'host' | 'port'
   };
 }
 
+/** Returns `redis at HOST:PORT`, for messages. */
+export function redisName({ host, port }: RedisAddress): string {
+  return `redis at ${host.includes(':') ? `[${host}]` : host}:${port}`;
+}
+
 function parseUrl(text: string): URL {
-  // Its own error would show the password.
+  // The error from `new URL()` would contain the password.
   if (!URL.canParse(text)) throw invalid('--redis is host:port, or a URL such as rediss://USER@HOST:PORT, and this is neither');
   return new URL(text);
 }
 
-function textOf(file: string | undefined): string | undefined {
+function readTlsFile(file: string | undefined): string | undefined {
   return file === undefined ? undefined : readTextFile(file, 'TLS file');
 }
 

@@ -1,54 +1,50 @@
 import { Cluster, Redis, ReplyError } from 'ioredis';
 import { messageOf, SeqError, show } from '../../base/errors.js';
-import { OtherSystemError } from '../../daemon/exit.js';
+import { ExternalSystemError } from '../../daemon/exit.js';
 import { type Pair, parsePair } from './counters.js';
-import { type RedisAddress, redisName } from './redis-options.js';
+import { type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
 
-/** Keys that Redis is asked to look at in one SCAN; it blocks for so long and no longer. */
+/** The COUNT hint of SCAN, which bounds how long each call blocks Redis. */
 const SCAN_COUNT = 2_000;
-/** For a connection, and for each command, in ms. */
-const REPLY_LIMIT_MS = 10_000;
-/** Every key of a Redis Cluster is in one of them. */
+/** The timeout for connecting and for each command. */
+const TIMEOUT_MS = 10_000;
+/** The number of hash slots in a Redis Cluster. */
 const CLUSTER_SLOTS = 16_384;
 
-export interface RedisSource extends RedisAddress {
-  /** Its logical database. */
-  readonly database: number;
-  /** Undefined: the default user. */
-  readonly username: string | undefined;
-  /** Undefined: none is asked for. */
-  readonly password: string | undefined;
-  /** Undefined: plain. Without a `ca` the roots that Node believes count. */
-  readonly tls: { readonly ca?: string; readonly cert?: string; readonly key?: string } | undefined;
-  /** A key is this and the uid. */
+/** Stands for a value that GET cannot read, such as a list or a hash. */
+const NOT_A_STRING = Symbol('no string');
+
+export interface RedisSource extends RedisOptions {
+  /** A counter's key is this prefix followed by the uid. */
   readonly prefix: string;
-  /** What stands behind the prefix in keys that hold a number and are no counters. */
+  /** Keys to skip, without the prefix. They hold numbers but are not counters. */
   readonly except: readonly string[];
-  /** Hears of a key that begins so and is no counter of a uid: it is passed over. */
+  /** Called for each skipped key, which has the prefix but is not a uid's counter. */
   readonly onIgnored: (key: string) => void;
 }
 
 /**
- * The counters that INCR keeps under `prefix` and a uid, while Redis serves: every key that is there all the time comes at least once, from each
- * master of a Redis Cluster. Throws INVALID_ARGUMENT for what may be a counter and cannot be read, UNAVAILABLE when not all of Redis answers.
+ * Scans a live Redis, or every master of a Redis Cluster, for INCR counters under `prefix`. A key that exists
+ * throughout the scan is yielded at least once. Throws INVALID_ARGUMENT if a possible counter cannot be parsed, and
+ * UNAVAILABLE if any part of Redis is unreachable.
  */
 export async function* redisPairs(source: RedisSource): AsyncGenerator<Pair> {
   const first = await open(source, source);
   try {
-    if ((await modeOf(first)) === 'cluster') yield* clusterPairs(source);
+    if ((await modeOf(first)) === 'cluster') yield* scanCluster(source);
     else {
-      // By hand: ioredis reads database 0 when it may not select another.
-      if (source.database !== 0) await first.ask((redis) => redis.select(source.database));
-      yield* pairsOn(first, source);
+      // Select explicitly, because ioredis falls back to database 0 if its own SELECT is denied.
+      if (source.database !== 0) await first.send((redis) => redis.select(source.database));
+      yield* scanServer(first, source);
     }
   } finally {
     first.close();
   }
 }
 
-/** One Redis server. */
+/** A connection to one Redis server. */
 class Connection {
-  /** What its errors begin with. */
+  /** The prefix of this connection's error messages. */
   readonly name: string;
   readonly #redis: Redis;
 
@@ -57,8 +53,8 @@ class Connection {
     this.name = redisName(address);
   }
 
-  /** Throws INVALID_ARGUMENT with what Redis has against it, UNAVAILABLE when it does not answer, or not now. */
-  async ask<Answer>(command: (redis: Redis) => Promise<Answer>): Promise<Answer> {
+  /** Throws INVALID_ARGUMENT if Redis rejects the command, and UNAVAILABLE if it is unreachable or not ready. */
+  async send<Reply>(command: (redis: Redis) => Promise<Reply>): Promise<Reply> {
     try {
       return await command(this.#redis);
     } catch (error) {
@@ -77,7 +73,7 @@ class Connection {
   }
 }
 
-/** A connection that is never made anew: what is read over it would begin in the middle. Throws UNAVAILABLE with what the system says. */
+/** Connects without automatic reconnects, which could resume a scan midway. Throws UNAVAILABLE if unreachable. */
 async function open(source: RedisSource, { host, port }: RedisAddress): Promise<Connection> {
   const redis = new Redis({ ...optionsOf(source), host, port, lazyConnect: true });
   const connection = new Connection(redis, { host, port });
@@ -96,13 +92,13 @@ async function open(source: RedisSource, { host, port }: RedisAddress): Promise<
   }
 }
 
-/** One end speaks TLS and the other does not, or wants a certificate, as far as the words of the connection tell. */
+/** Guesses from a connection error whether only one end uses TLS, or the server requires a client certificate. */
 function adviceOnTls({ tls }: RedisSource, message: string): string | undefined {
   if (tls !== undefined && message.includes('ETIMEDOUT')) return 'does that port speak TLS?';
   if (!message.includes('ECONNRESET') || tls?.cert !== undefined) return undefined;
   return tls === undefined
-    ? 'does that port speak TLS? then say rediss://HOST:PORT'
-    : 'does it want a certificate? then give --redis-cert and --redis-key';
+    ? 'does that port speak TLS? if so, use rediss://HOST:PORT'
+    : 'does it require a client certificate? if so, pass --redis-cert and --redis-key';
 }
 
 function optionsOf({ username, password, tls }: RedisSource) {
@@ -110,20 +106,20 @@ function optionsOf({ username, password, tls }: RedisSource) {
     ...(username === undefined ? {} : { username }),
     ...(password === undefined ? {} : { password }),
     ...(tls === undefined ? {} : { tls }),
-    connectTimeout: REPLY_LIMIT_MS,
-    commandTimeout: REPLY_LIMIT_MS,
+    connectTimeout: TIMEOUT_MS,
+    commandTimeout: TIMEOUT_MS,
     retryStrategy: null,
     maxRetriesPerRequest: 0,
-    // They ask for what a user who may only read is denied.
+    // Both features send commands that a read-only user may not run.
     enableReadyCheck: false,
     disableClientInfo: true,
   } as const;
 }
 
-/** Throws INVALID_ARGUMENT for what has no keys, or old ones. */
+/** Throws INVALID_ARGUMENT for a Sentinel, which has no keys, and UNAVAILABLE for a stale replica. */
 async function modeOf(connection: Connection): Promise<'standalone' | 'cluster'> {
-  const told = await connection.ask(async (redis) => {
-    // Every user may say HELLO; Redis knows it since version 6, and users as well.
+  const server = await connection.send(async (redis) => {
+    // Every user may run HELLO. Versions before 6 lack it, but also lack the ACLs that could deny INFO.
     const hello = await redis.call('HELLO').catch((error: unknown) => {
       if (/unknown command/i.test(messageOf(error))) return undefined;
       throw error;
@@ -132,24 +128,24 @@ async function modeOf(connection: Connection): Promise<'standalone' | 'cluster'>
     const info = await redis.info();
     return { mode: /^redis_mode:(\w+)/m.exec(info)?.[1], role: /^role:(\w+)/m.exec(info)?.[1] };
   });
-  if (told.mode === 'sentinel') throw invalid(`${connection.name} is a Sentinel: give the address of the master that it watches`);
-  if (told.mode === 'cluster') return 'cluster';
-  if (told.role === 'replica' || told.role === 'slave') {
-    const info = await connection.ask((redis) => redis.info('replication'));
-    if (!/^master_link_status:up/m.test(info)) throw unavailable(`${connection.name} is a replica that has lost its master: its numbers are old`);
+  if (server.mode === 'sentinel') throw invalid(`${connection.name} is a Sentinel: give the address of the master that it watches`);
+  if (server.mode === 'cluster') return 'cluster';
+  if (server.role === 'replica' || server.role === 'slave') {
+    const info = await connection.send((redis) => redis.info('replication'));
+    if (!/^master_link_status:up/m.test(info)) throw unavailable(`${connection.name} is a replica that has lost its master: its data may be stale`);
   }
   return 'standalone';
 }
 
-async function* clusterPairs(source: RedisSource): AsyncGenerator<Pair> {
-  if (source.database !== 0) throw invalid(`a Redis Cluster has database 0 alone, got ${source.database}`);
+async function* scanCluster(source: RedisSource): AsyncGenerator<Pair> {
+  if (source.database !== 0) throw invalid(`a Redis Cluster has only database 0, got ${source.database}`);
   const masters: Connection[] = [];
   try {
     for (const address of await mastersOf(source)) masters.push(await open(source, address));
     const before = await slotsOf(masters);
-    for (const master of masters) yield* pairsOn(master, source);
-    // A key that moved may have been on neither node when that was asked.
-    if ((await slotsOf(masters)) !== before) throw moving();
+    for (const master of masters) yield* scanServer(master, source);
+    // A key that migrated during the scan may have been missed on both nodes.
+    if ((await slotsOf(masters)) !== before) throw migrationError();
   } finally {
     for (const master of masters) master.close();
   }
@@ -161,7 +157,7 @@ async function mastersOf(source: RedisSource): Promise<RedisAddress[]> {
     lazyConnect: true,
     enableReadyCheck: false,
     clusterRetryStrategy: null,
-    // Certificates have the names by which nodes are called, not the addresses behind them.
+    // Keep host names unresolved, because certificates contain names rather than addresses.
     dnsLookup: (name, done) => done(null, name),
   });
   let cause: unknown;
@@ -172,24 +168,24 @@ async function mastersOf(source: RedisSource): Promise<RedisAddress[]> {
   try {
     await cluster.connect();
     const masters = cluster.nodes('master').map(({ options }) => ({ host: options.host ?? source.host, port: options.port ?? source.port }));
-    // A node that never met another does not know its own address.
+    // A node that has never contacted another node does not know its own address.
     return masters.length === 0 ? [source] : masters;
   } catch (error) {
-    throw unavailable(`${redisName(source)}, a Redis Cluster, does not say what its nodes are: ${messageOf(cause ?? error)}`, error);
+    throw unavailable(`${redisName(source)}, a Redis Cluster, did not list its nodes: ${messageOf(cause ?? error)}`, error);
   } finally {
     cluster.disconnect();
   }
 }
 
-/** Which slots each master says that it has. Throws UNAVAILABLE unless these are all, and none is about to move. */
+/** Returns the hash slots that the masters report. Throws UNAVAILABLE if a slot is uncovered or migrating. */
 async function slotsOf(masters: readonly Connection[]): Promise<string> {
   const ranges: string[] = [];
   for (const master of masters) {
-    const nodes = await master.ask((redis) => redis.cluster('NODES') as Promise<string>);
+    const nodes = await master.send((redis) => redis.cluster('NODES') as Promise<string>);
     const own = nodes.split('\n').find((line) => line.includes('myself'));
     ranges.push(...(own?.trim().split(' ').slice(8) ?? []));
   }
-  if (ranges.some((range) => range.startsWith('['))) throw moving();
+  if (ranges.some((range) => range.startsWith('['))) throw migrationError();
   const count = ranges.reduce((sum, range) => {
     const [first = 0, last = first] = range.split('-').map(Number);
     return sum + last - first + 1;
@@ -198,66 +194,63 @@ async function slotsOf(masters: readonly Connection[]): Promise<string> {
   return ranges.join(' ');
 }
 
-async function* pairsOn(connection: Connection, source: RedisSource): AsyncGenerator<Pair> {
+async function* scanServer(connection: Connection, source: RedisSource): AsyncGenerator<Pair> {
   const pattern = `${escaped(source.prefix)}*`;
   let cursor = '0';
   do {
-    const [next, keys] = await connection.ask((redis) => redis.scan(cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT));
+    const [next, keys] = await connection.send((redis) => redis.scan(cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT));
     cursor = next;
-    const asked: string[] = [];
+    const candidates: string[] = [];
     for (const key of keys) {
-      if (mayBeCounter(key, source)) asked.push(key);
+      if (mayBeCounter(key, source)) candidates.push(key);
       else source.onIgnored(key);
     }
-    const answers = await connection.ask(async (redis) => redis.pipeline(asked.map((key) => ['get', key])).exec());
-    for (const [at, key] of asked.entries()) {
-      const [error, value] = answers?.[at] ?? [new Error('no answer')];
+    const replies = await connection.send(async (redis) => redis.pipeline(candidates.map((key) => ['get', key])).exec());
+    for (const [at, key] of candidates.entries()) {
+      const [error, value] = replies?.[at] ?? [new Error('no answer')];
       if (error !== null && !messageOf(error).startsWith('WRONGTYPE')) throw connection.failure(error);
-      const pair = pairOf(key, { value: error === null ? value : NO_STRING, prefix: source.prefix });
+      const pair = pairOf(key, { value: error === null ? value : NOT_A_STRING, prefix: source.prefix });
       if (pair === undefined) source.onIgnored(key);
       else yield pair;
     }
   } while (cursor !== '0');
 }
 
-/** A list, a hash or the like, which GET does not show. */
-const NO_STRING = Symbol('no string');
-
-/** What has a uid in front, such as `42:lock`, belongs to that uid; without a prefix nobody said that all keys are counters. */
+/** A key such as `42:lock` is other data of a uid. Without a prefix, only keys that are uids can be counters. */
 function mayBeCounter(key: string, { prefix, except }: RedisSource): boolean {
   const name = key.slice(prefix.length);
   return uidIn(name) !== undefined || (prefix !== '' && !/^\d+[^\p{L}\p{N}]/u.test(name) && !except.includes(name));
 }
 
-/** Undefined: the key is no counter, or gone since. Throws INVALID_ARGUMENT for one that may be, and cannot be read. */
+/** Returns `undefined` if the key is not a counter or was deleted. Throws INVALID_ARGUMENT if it is ambiguous. */
 function pairOf(key: string, { value, prefix }: { readonly value: unknown; readonly prefix: string }): Pair | undefined {
   const name = key.slice(prefix.length);
   const uid = uidIn(name);
   const where = `redis key ${show(key)}`;
-  if (uid !== undefined && value === NO_STRING) throw invalid(`${where} holds no number, but a list, a hash or the like`);
+  if (uid !== undefined && value === NOT_A_STRING) throw invalid(`${where} holds a list, a hash or another type instead of a number`);
   if (typeof value !== 'string') return undefined;
   if (uid !== undefined) return parsePair({ uid, seq: value, line: 0 }, where);
   if (!/^\d+$/.test(value)) return undefined;
-  const cure = `is --prefix right? what is no counter is left out by --except ${show(name)}`;
-  throw invalid(`${where} holds the number ${show(value)}, and ${show(name)} is no uid: ${cure}`);
+  const advice = `is --prefix right? if the key is not a counter, skip it with --except ${show(name)}`;
+  throw invalid(`${where} holds the number ${show(value)}, and ${show(name)} is not a uid: ${advice}`);
 }
 
-/** In braces, too: of a Redis Cluster they say on which node a key is. */
+/** Also accepts a uid in braces, which is a Redis Cluster hash tag. */
 function uidIn(name: string): string | undefined {
   return /^(\d{1,20}|\{\d{1,20}\})$/.exec(name)?.[1]?.replaceAll(/[{}]/g, '');
 }
 
-/** A prefix is meant as it is, and MATCH takes a pattern. */
+/** The prefix is literal, but MATCH takes a glob pattern. */
 function escaped(prefix: string): string {
-  return prefix.replaceAll(/[*?[\]\\^-]/g, (sign) => `\\${sign}`);
+  return prefix.replaceAll(/[*?[\]\\^-]/g, (char) => `\\${char}`);
 }
 
-function moving(): SeqError {
+function migrationError(): SeqError {
   return unavailable('slots of the Redis Cluster are moving between its nodes, and a key may be missed: try again when they have moved');
 }
 
 function unavailable(message: string, cause?: unknown): SeqError {
-  return new OtherSystemError('UNAVAILABLE', message, { definite: true, cause });
+  return new ExternalSystemError('UNAVAILABLE', message, { definite: true, cause });
 }
 
 function invalid(message: string): SeqError {

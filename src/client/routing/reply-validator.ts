@@ -1,5 +1,5 @@
 import { messageOf, SeqError } from '../../base/errors.js';
-import { bigOf } from '../../base/uint64.js';
+import { toBigInt } from '../../base/uint64.js';
 import { splitAddress } from '../../model/address.js';
 import type { SectionId } from '../../model/ids.js';
 import type { RoutingDelta } from '../../model/routing-delta.js';
@@ -8,108 +8,170 @@ import type { SetMap } from '../../model/sets.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { deltaFromWire, tableFromWire } from '../../rpc/codec/model.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
-import { protocol } from '../errors.js';
-import type { Answer } from '../transport/frame.js';
+import { errorFromDetail } from '../../rpc/status.js';
+import { asRemote, atAddress, isNodeFailure, protocolError } from '../errors.js';
+import type { ClientStats } from '../metrics.js';
+import { type OrderChecker, hashUid } from '../order-checker.js';
+import type { Answer, Floors } from '../transport/frame.js';
+import type { ReplyHandler } from '../transport/stream.js';
 import type { RoutingCache } from './table.js';
-import { ClientMemory } from './watermarks.js';
 
-/** The high half of 2^63, which no number reaches. */
-const HIGH_END = 2 ** 31;
+/** The upper 32 bits of 2^63, which no sequence number reaches. */
+const SEQ_HIGH_LIMIT = 2 ** 31;
+
+/** Log2 of the maximum number of buckets. At 16 bytes per bucket, the hash table fits in the CPU cache. */
+const BUCKET_BITS_MAX = 15;
+/** The hash table starts small because a process may have many clients. */
+const BUCKET_BITS_MIN = 6;
+const WORDS_PER_BUCKET = 4;
 
 export interface AttemptEvents {
-  /** A newer table is in the cache. */
+  /** The cache has accepted a newer routing table. */
   onTable(table: RoutingTable, previous: Version): void;
-  /** A node told which sets there are. */
+  /** A node has sent the set map. */
   onSets(sets: SetMap): void;
-  /** The address answered; `error` when what came back, or did not, makes it suspect. */
+  /** An attempt has ended. `error` is set if the outcome suggests that the node is unhealthy. */
   onOutcome(address: string, error: SeqError | undefined): void;
 }
 
-/** What a reply says of the route. */
-export interface Routing {
+/** The routing update that a reply may carry. */
+interface RoutingUpdate {
   readonly routing?: common.RoutingTable | undefined;
   readonly routingDelta?: common.RoutingDelta | undefined;
 }
 
-/** What the answers of one set have told: the table, and what was seen. It judges the answers that come. */
-export class Knowledge {
-  readonly memory = new ClientMemory();
+/** Validates the answers of one set against earlier answers, and applies the routing updates in its replies. */
+export class ReplyValidator {
+  readonly #watermarks = new HighWatermarks();
   readonly #cache: RoutingCache;
   readonly #events: AttemptEvents;
-  /** Calls that wait for somebody may now have to go elsewhere. */
+  readonly #orderChecker: OrderChecker | undefined;
+  readonly #stats: ClientStats | undefined;
+  /** Called when the table changes, because queued operations may now have a different owner. */
   readonly #onMoved: () => void;
-  /** A delta did not fit. */
-  #needsWhole = false;
+  /** Set when a delta did not apply to the cached table. */
+  #needsFullTable = false;
 
-  constructor(options: { readonly cache: RoutingCache; readonly events: AttemptEvents; readonly onMoved: () => void }) {
+  constructor(options: {
+    readonly cache: RoutingCache;
+    readonly events: AttemptEvents;
+    readonly orderChecker?: OrderChecker | undefined;
+    readonly stats?: ClientStats;
+    readonly onMoved: () => void;
+  }) {
     this.#cache = options.cache;
     this.#events = options.events;
+    this.#orderChecker = options.orderChecker;
+    this.#stats = options.stats;
     this.#onMoved = options.onMoved;
   }
 
-  /** The table in use, and a newer one that some server spoke of: whoever has not seen that yet waits for it. */
-  versions(): { readonly routingVersion: Version; readonly heardVersion: Version } {
-    const { heard } = this.memory;
-    const { version } = this.#cache;
-    return { routingVersion: this.#needsWhole ? NO_VERSION : version, heardVersion: isNewer(heard, version) ? heard : NO_VERSION };
+  /** Returns the reply handler for a stream to `address`. */
+  handlerFor(address: string): ReplyHandler {
+    const orderChecker = this.#orderChecker;
+    const stats = this.#stats;
+    return {
+      watermarks: this.#watermarks,
+      versions: () => this.versions(),
+      returnCount: () => orderChecker?.returnCount ?? 0,
+      onReply: (reply, receivedAtMs) => {
+        if (stats !== undefined) stats.replyAtMs = receivedAtMs;
+        this.#events.onOutcome(address, undefined);
+        this.tryApplyRouting(address, reply);
+      },
+      validate: (answer) => {
+        const error = this.validate(answer);
+        // `current` allocates nothing, and an answer that violates the protocol holds no valid number.
+        if (answer.count > 0 && error?.code !== 'PROTOCOL') orderChecker?.check(answer, address, error === undefined);
+        return error === undefined ? undefined : atAddress(error, address);
+      },
+      refusal: (detail) => this.#recordError(address, errorFromDetail(detail)),
+      onFailure: (error) => this.recordFailure(address, error),
+    };
   }
 
   /**
-   * Undefined: the answer is believed, and remembered. An error, for another try elsewhere, when it comes from a former owner: its epoch is
-   * over, or its numbers are not above what was seen. What it took is a gap.
+   * Returns the versions to send with a request: that of the cached table, and a newer one if any server has reported
+   * it. A server that is behind `heardVersion` waits until it has caught up.
    */
-  judge(answer: Answer): SeqError | undefined {
+  versions(): { readonly routingVersion: Version; readonly heardVersion: Version } {
+    const { newestVersion } = this.#watermarks;
+    const { version } = this.#cache;
+    return {
+      routingVersion: this.#needsFullTable ? NO_VERSION : version,
+      heardVersion: isNewer(newestVersion, version) ? newestVersion : NO_VERSION,
+    };
+  }
+
+  /**
+   * Records a valid answer and returns `undefined`. Returns a retryable error if the answer is from a former owner,
+   * which shows in an outdated epoch or in a number that is not above the floor. The rejected numbers become a gap.
+   */
+  validate(answer: Answer): SeqError | undefined {
     const { uidLow, uidHigh, floorLow, floorHigh, count, low, high, epoch } = answer;
-    if (answer.lastHigh >= HIGH_END || (count > 0 && low === 0 && high === 0))
-      return protocol(`a number handed out lies in [1, 2^63-1], got ${bigOf(low, high)} for a count of ${count}`);
+    if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0))
+      return protocolError(`an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`);
     const section = this.#cache.sectionAt(uidLow, uidHigh);
-    const isCurrent = section < 0 || this.memory.sawEpoch(section as SectionId, epoch);
+    const isCurrent = section < 0 || this.#watermarks.recordEpoch(section as SectionId, epoch);
     const isSame = high === floorHigh && low === floorLow;
-    // The last number handed out may be the very one that was seen.
+    // `current` may return the floor itself.
     const isAbove = high > floorHigh || (high === floorHigh && low > floorLow) || (isSame && count === 0);
     if (!isCurrent || !isAbove) {
-      const uid = bigOf(uidLow, uidHigh);
+      const uid = toBigInt(uidLow, uidHigh);
       const why = isAbove ? '' : ' and not above what was seen';
-      return new SeqError('UNAVAILABLE', `an answer of a former owner: for uid ${uid} it is in epoch ${epoch}${why}`, { definite: false });
+      return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for uid ${uid} it is in epoch ${epoch}${why}`, { definite: false });
     }
-    // An upper bound is nothing that was handed out, so it is no floor for what comes; what was asked for is, whatever a server says of it.
-    if (answer.isExact || count > 0) this.memory.sawSeq(uidLow, uidHigh, answer.lastLow, answer.lastHigh);
+    // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
+    if (answer.isExact || count > 0) this.#watermarks.recordSeq(uidLow, uidHigh, answer.lastLow, answer.lastHigh);
     return undefined;
   }
 
-  /** A bad table must not cost the numbers that came with it. */
-  absorbQuietly(address: string, routing: Routing): void {
+  /** Updates the node's health after a failed request or stream, and returns the error for the caller. */
+  recordFailure(address: string, thrown: SeqError): SeqError {
+    const error = this.#recordError(address, thrown);
+    // An attempt that the client cancelled is no evidence of the node's health.
+    if (error.code !== 'ABORTED') this.#events.onOutcome(address, isNodeFailure(error) ? error : undefined);
+    return error;
+  }
+
+  #recordError(address: string, thrown: SeqError): SeqError {
+    if (thrown.seenVersion !== undefined) this.#watermarks.recordVersion(thrown.seenVersion);
+    return atAddress(asRemote(thrown), address);
+  }
+
+  /** Applies a routing update without throwing, so that an invalid table does not cost the numbers in its reply. */
+  tryApplyRouting(address: string, routing: RoutingUpdate): void {
     if (routing.routing === undefined && routing.routingDelta === undefined) return;
     try {
-      this.absorb(routing);
+      this.applyRouting(routing);
     } catch (thrown) {
       if (!(thrown instanceof SeqError)) throw thrown;
       this.#events.onOutcome(address, thrown.with({ endpoint: address }));
     }
   }
 
-  /** Throws PROTOCOL for a table that makes no sense. */
-  absorb({ routing, routingDelta }: Routing): void {
+  /** Applies a routing update. Throws PROTOCOL if it is invalid. */
+  applyRouting({ routing, routingDelta }: RoutingUpdate): void {
     const previous = this.#cache.version;
-    const absorbed = routing === undefined ? this.#absorbDelta(routingDelta) : this.#cache.absorb(parseTable(routing));
-    if (routing !== undefined) this.#needsWhole = false;
+    const applied = routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing));
+    if (routing !== undefined) this.#needsFullTable = false;
     const { table } = this.#cache;
-    if (!absorbed || table === undefined) return;
-    this.memory.sawVersion(table.version);
+    if (!applied || table === undefined) return;
+    this.#watermarks.recordVersion(table.version);
     this.#onMoved();
     this.#events.onTable(table, previous);
   }
 
-  #absorbDelta(wire: common.RoutingDelta | undefined): boolean {
+  #applyDelta(wire: common.RoutingDelta | undefined): boolean {
     if (wire === undefined) return false;
-    const absorbed = this.#cache.absorbDelta(parseDelta(wire));
-    // Made for a table that is not in use any more, or never was: the next request asks for a whole one.
-    if (absorbed === 'misfit') this.#needsWhole = true;
-    return absorbed === true;
+    const applied = this.#cache.applyDelta(parseDelta(wire));
+    // The delta is based on a different table, so the next request asks for the full table.
+    if (applied === 'mismatch') this.#needsFullTable = true;
+    return applied === true;
   }
 }
 
-/** Throws PROTOCOL unless the table is whole and every address in it can be dialled. */
+/** Throws PROTOCOL unless the table is complete and all its addresses are valid. */
 function parseTable(wire: common.RoutingTable): RoutingTable {
   try {
     const table = tableFromWire(wire);
@@ -121,7 +183,7 @@ function parseTable(wire: common.RoutingTable): RoutingTable {
   }
 }
 
-/** Throws PROTOCOL unless every address in it can be dialled. */
+/** Throws PROTOCOL unless the delta is well-formed and all its addresses are valid. */
 function parseDelta(wire: common.RoutingDelta): RoutingDelta {
   try {
     const delta = deltaFromWire(wire);
@@ -131,4 +193,99 @@ function parseDelta(wire: common.RoutingDelta): RoutingDelta {
     if (!(cause instanceof SeqError)) throw cause;
     throw new SeqError('PROTOCOL', `a bad routing delta: ${messageOf(cause)}`, { cause });
   }
+}
+
+/**
+ * The highest number per uid, epoch per section and table version that a client has received. They back up the servers'
+ * fencing: the client rejects a number at or below its watermark, and any answer from a former owner.
+ *
+ * Each uid hashes to one bucket and evicts the previous occupant, which merely goes unchecked. 64-bit values are stored
+ * as 32-bit halves because bigints would cost more than the rest of a call.
+ */
+export class HighWatermarks implements Floors {
+  /** Four words per bucket: uid low, uid high, seq low, seq high. A seq of 0 marks an empty bucket. */
+  #words = new Uint32Array(WORDS_PER_BUCKET << BUCKET_BITS_MIN);
+  #bucketBits = BUCKET_BITS_MIN;
+  /** The number of insertions, including those that evicted another uid. */
+  #insertCount = 0;
+  /** The highest epoch received, indexed by section. Grows on demand. */
+  #epochs = new Float64Array(0);
+  #generation = 0;
+  #newestVersion: Version = NO_VERSION;
+
+  /** Returns the offset of the uid's watermark for floorLow() and floorHigh(), or -1 if it has none. */
+  find(uidLow: number, uidHigh: number): number {
+    const at = offsetOf(uidLow, uidHigh, this.#bucketBits);
+    return this.#words[at] === uidLow && this.#words[at + 1] === uidHigh ? at : -1;
+  }
+
+  floorLow(at: number): number {
+    return at < 0 ? 0 : (this.#words[at + 2] ?? 0);
+  }
+
+  floorHigh(at: number): number {
+    return at < 0 ? 0 : (this.#words[at + 3] ?? 0);
+  }
+
+  recordSeq(uidLow: number, uidHigh: number, low: number, high: number): void {
+    const at = offsetOf(uidLow, uidHigh, this.#bucketBits);
+    const words = this.#words;
+    if (words[at] === uidLow && words[at + 1] === uidHigh) {
+      const knownHigh = words[at + 3] ?? 0;
+      if (knownHigh > high || (knownHigh === high && (words[at + 2] ?? 0) >= low)) return;
+    } else {
+      words[at] = uidLow;
+      words[at + 1] = uidHigh;
+      this.#insertCount += 1;
+    }
+    words[at + 2] = low;
+    words[at + 3] = high;
+    if (this.#insertCount > 1 << (this.#bucketBits - 1) && this.#bucketBits < BUCKET_BITS_MAX) this.#rehash();
+  }
+
+  /** Doubles the number of buckets. */
+  #rehash(): void {
+    const former = this.#words;
+    this.#bucketBits += 1;
+    this.#words = new Uint32Array(WORDS_PER_BUCKET << this.#bucketBits);
+    for (let at = 0; at < former.length; at += WORDS_PER_BUCKET) {
+      if (former[at + 2] === 0 && former[at + 3] === 0) continue;
+      const entry = former.subarray(at, at + WORDS_PER_BUCKET);
+      this.#words.set(entry, offsetOf(entry[0] ?? 0, entry[1] ?? 0, this.#bucketBits));
+    }
+  }
+
+  /** Returns false if a later epoch is already recorded, which means that the answer is from a former owner. */
+  recordEpoch(section: SectionId, epoch: number): boolean {
+    if (section >= this.#epochs.length) this.#growEpochs(section);
+    if (epoch < (this.#epochs[section] ?? 0)) return false;
+    this.#epochs[section] = epoch;
+    return true;
+  }
+
+  /** The newest table version that any server has reported. */
+  get newestVersion(): Version {
+    return this.#newestVersion;
+  }
+
+  /** Records a table version that a server reported in an answer or an error. */
+  recordVersion(version: Version): void {
+    if (!isNewer(version, this.#newestVersion)) return;
+    this.#newestVersion = version;
+    if (version.generation === this.#generation) return;
+    // Epochs start over in a new generation, so they cannot be compared with earlier ones.
+    this.#generation = version.generation;
+    this.#epochs.fill(0);
+  }
+
+  /** The size is bounded because a set has at most SECTIONS_MAX sections. */
+  #growEpochs(section: SectionId): void {
+    const grown = new Float64Array(Math.max(section + 1, this.#epochs.length * 2));
+    grown.set(this.#epochs);
+    this.#epochs = grown;
+  }
+}
+
+function offsetOf(uidLow: number, uidHigh: number, bucketBits: number): number {
+  return (hashUid(uidLow, uidHigh) >>> (32 - bucketBits)) * WORDS_PER_BUCKET;
 }

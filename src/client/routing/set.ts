@@ -6,144 +6,220 @@ import type { RoutingTable } from '../../model/routing.js';
 import { NO_SETS, type SetEntry, type SetMap, setOf } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
-import type { ClientFigures } from '../metrics.js';
+import { busyError, closedError } from '../errors.js';
+import { type ClientStats, InFlightCounter } from '../metrics.js';
 import { type ClientConfig, SET_CALLS_IN_FLIGHT_MAX } from '../options.js';
-import type { Auditor } from '../order-checker.js';
-import { type CallScope, needTable, persist, type Way } from '../retry.js';
+import type { OrderChecker } from '../order-checker.js';
+import { type CallScope, ensureTable, retry, type CallDependencies } from '../retry.js';
 import { Attempts } from '../transport/attempt.js';
-import type { Lane } from '../transport/stream.js';
-import { RouteRefresh, RoutingCache } from './table.js';
+import { RouteRefresh } from './route-refresh.js';
+import { NodeHealth, RoutingCache } from './table.js';
 
-/** What a caller is told to wait, in ms, when too many calls are in flight. */
-const BUSY_RETRY_AFTER_MS = 100;
+/** The minimum interval between fetches of the set map that uids outside all known sets may trigger. */
+const MAP_REFRESH_EVERY_MS = 1_000;
 
-/** What counts and checks the calls of one client, to all sets. */
-export interface Watching {
-  readonly figures: ClientFigures;
-  /** Undefined: nobody watches the order. */
-  readonly auditor: Auditor | undefined;
+/** The observers that all sets of one client share. */
+interface Observers {
+  readonly stats: ClientStats;
+  /** `undefined` if order checking is disabled. */
+  readonly orderChecker: OrderChecker | undefined;
 }
 
-export interface LinkEvents {
+interface SetEvents {
   onTable(table: RoutingTable, previous: Version): void;
   onSets(sets: SetMap): void;
   onEndpoint(address: string, error: SeqError | undefined): void;
 }
 
 /**
- * One client's way to one set: its table, its connections, its queues. Sets share nothing, so a set that is down holds up
- * nobody who calls on another.
+ * A client's connections to all sets. The configured endpoints belong to the home set, and the set map, which every set
+ * stores, leads to the others. A cluster with a single set needs no map.
  */
-export class SetLink {
+export class SetConnections {
+  readonly #config: ClientConfig;
+  readonly #events: SetEvents;
+  readonly #observers: Observers;
+  readonly home: SetConnection;
+  readonly #others = new Map<string, SetConnection>();
+  #map: SetMap = NO_SETS;
+  #refreshedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(config: ClientConfig, events: Omit<SetEvents, 'onSets'>, observers: Observers) {
+    this.#config = config;
+    this.#observers = observers;
+    this.#events = { ...events, onSets: (sets) => this.#onSets(sets) };
+    this.home = this.#connect(config.endpoints, { cluster: config.cluster, onUnreachable: () => undefined });
+  }
+
+  get map(): SetMap {
+    return this.#map;
+  }
+
+  /** The connections created so far, starting with the home set. */
+  get all(): readonly SetConnection[] {
+    return [this.home, ...this.#others.values()];
+  }
+
+  /**
+   * Returns the connection to the uid's set, fetching the table and the set map if necessary. Throws INVALID_ARGUMENT
+   * if the uid is in no set, or the error of ensureTable() if the home set is unreachable.
+   */
+  async connectionFor(uid: Uid, scope: CallScope): Promise<SetConnection> {
+    const known = this.find(uid);
+    if (known !== undefined) return known;
+    await retry(this.home.deps, scope, () => ensureTable(this.home.deps, scope));
+    const found = this.find(uid);
+    if (found !== undefined) return found;
+    await this.#refreshMap(scope);
+    return this.find(uid) ?? this.#rejectUid(uid);
+  }
+
+  /** Returns the connection to the uid's set, or `undefined` if no known set contains the uid. */
+  find(uid: Uid): SetConnection | undefined {
+    const { table } = this.home.cache;
+    if (table !== undefined && contains(table.geometry, uid)) return this.home;
+    const entry = setOf(this.#map, uid);
+    return entry === undefined ? undefined : this.#connectTo(entry);
+  }
+
+  close(): void {
+    for (const connection of this.all) connection.close();
+  }
+
+  #rejectUid(uid: Uid): never {
+    const { table } = this.home.cache;
+    const sets = this.#map.sets.map(({ name, firstUid, lastUid }) => `${name} [${firstUid}, ${lastUid}]`);
+    if (sets.length > 0) throw new SeqError('INVALID_ARGUMENT', `uid must be in one of the sets, ${sets.slice(0, 10).join(', ')}, got ${uid}`);
+    // With a single set, use the same message as the server.
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `uid must be in this cluster's range [${table?.geometry.firstUid}, ${table?.geometry.lastUid}], got ${uid}`,
+    );
+  }
+
+  /** Fetches the set map at a limited rate, so that mistyped uids cannot cause a fetch each. */
+  async #refreshMap(scope: CallScope): Promise<void> {
+    const nowMs = this.#config.clock.nowMs();
+    if (nowMs - this.#refreshedAtMs < MAP_REFRESH_EVERY_MS) return;
+    this.#refreshedAtMs = nowMs;
+    await scope.wait(this.home.deps.route.refresh());
+  }
+
+  #connectTo(entry: SetEntry): SetConnection {
+    let connection = this.#others.get(entry.name);
+    if (connection === undefined) {
+      // Cluster ids in the map are not enforced. If all seeds are down, the home set may know newer ones.
+      connection = this.#connect(entry.seeds, { cluster: undefined, onUnreachable: () => void this.home.deps.route.refresh() });
+      this.#others.set(entry.name, connection);
+    }
+    return connection;
+  }
+
+  #connect(seeds: readonly string[], options: { readonly cluster: string | undefined; readonly onUnreachable: () => void }): SetConnection {
+    return new SetConnection({
+      ...options,
+      seeds,
+      config: this.#config,
+      setsVersion: () => this.#map.version,
+      events: this.#events,
+      observers: this.#observers,
+    });
+  }
+
+  /** Accepts a newer map from any set. Uid ranges never change, so existing connections only need the new seeds. */
+  #onSets(sets: SetMap): void {
+    if (sets.version <= this.#map.version) return;
+    this.#map = sets;
+    for (const { name, seeds } of sets.sets) {
+      const connection = this.#others.get(name);
+      if (connection !== undefined) connection.seeds = seeds;
+    }
+  }
+}
+
+/**
+ * A client's connection to one set: its routing table, channels and queues. Sets share none of these, so an unavailable
+ * set does not delay calls to the others.
+ */
+export class SetConnection {
   readonly cache: RoutingCache;
   readonly attempts: Attempts;
-  readonly way: Way;
-  readonly #events: LinkEvents;
+  readonly deps: CallDependencies;
+  readonly health: NodeHealth;
+  readonly calls = new InFlightCounter(SET_CALLS_IN_FLIGHT_MAX);
+  readonly #events: SetEvents;
   readonly #pool: ChannelPool;
   readonly #route: RouteRefresh;
-  /** Addresses that did not answer last time. Bounded: forgotten when they leave the table. */
-  readonly #failing = new Set<string>();
   #seeds: readonly string[];
-  #callCount = 0;
-  /** By the place of the AllocSvr in that table. */
-  #lanes: Lane[] = [];
-  #lanesOf: RoutingTable | undefined;
   #isClosed = false;
 
   constructor(options: {
     readonly seeds: readonly string[];
-    /** The cluster that is meant. Undefined: the first that answers. */
+    /** The expected cluster id; `undefined` accepts the first cluster that responds. */
     readonly cluster: string | undefined;
     readonly config: ClientConfig;
     readonly setsVersion: () => number;
-    readonly events: LinkEvents;
-    readonly watching: Watching;
-    /** No node of this set that is known told its table. */
-    readonly onLost: () => void;
+    readonly events: SetEvents;
+    readonly observers: Observers;
+    /** Called when no known node of the set returned a routing table. */
+    readonly onUnreachable: () => void;
   }) {
     const { clock, random, retry, wire } = options.config;
     this.#seeds = options.seeds;
     this.#events = options.events;
     this.cache = new RoutingCache(options.cluster);
-    this.#pool = new ChannelPool({ clock, wire, meantAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }) });
+    this.health = new NodeHealth((address, error) => options.events.onEndpoint(address, error));
+    this.#pool = new ChannelPool({ clock, wire, targetAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }) });
     const events = {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
       onSets: (sets: SetMap) => options.events.onSets(sets),
-      onOutcome: (address: string, error: SeqError | undefined) => this.#onOutcome(address, error),
+      onOutcome: this.health.record,
     };
-    this.attempts = new Attempts({ pool: this.#pool, cache: this.cache, clock, events, setsVersion: options.setsVersion, ...options.watching });
+    this.attempts = new Attempts({ pool: this.#pool, cache: this.cache, clock, events, setsVersion: options.setsVersion, ...options.observers });
     this.#route = new RouteRefresh({
       clock,
       random,
       seeds: () => this.#seeds,
       known: () => this.cache.addresses(),
-      isFailing: (address) => this.#failing.has(address),
-      onFailure: options.onLost,
-      ask: (address, ask) => this.attempts.getRoute(address, ask),
+      isFailing: (address) => this.health.isFailing(address),
+      onFailure: options.onUnreachable,
+      fetchFrom: (address, callOptions) => this.attempts.getRoute(address, callOptions),
     });
-    this.way = { cache: this.cache, route: this.#route, retry, random, figures: options.watching.figures };
+    this.deps = { cache: this.cache, route: this.#route, retry, random, stats: options.observers.stats };
   }
 
-  /** The set map names other nodes to begin with. */
+  /** Replaces the seeds after the set map has changed. */
   set seeds(seeds: readonly string[]) {
     this.#seeds = seeds;
   }
 
-  /** How often its table was fetched. */
+  /** The number of routing table fetches. */
   get refreshCount(): number {
     return this.#route.count;
   }
 
-  isFailing(address: string): boolean {
-    return this.#failing.has(address);
-  }
-
   get underWay(): UnderWay {
-    const own = { setCalls: this.#callCount, routeFetches: Number(this.#route.isRunning) };
-    return sumUnderWay([own, this.attempts.underWay, this.#pool.underWay]);
+    const setUids = { setCalls: this.calls.count, routeFetches: Number(this.#route.isRunning) };
+    return sumUnderWay([setUids, this.attempts.underWay, this.#pool.underWay]);
   }
 
-  /** Runs a call of this set. Throws RESOURCE_EXHAUSTED when as many are under way as one set may have. */
-  async counted<Value>(run: () => Promise<Value>): Promise<Value> {
-    if (!this.begin()) {
-      throw new SeqError('RESOURCE_EXHAUSTED', `${SET_CALLS_IN_FLIGHT_MAX} calls of this client to one set are in flight already`, {
-        retryAfterMs: BUSY_RETRY_AFTER_MS,
-      });
+  /** Runs a call within the set's in-flight limit. Throws RESOURCE_EXHAUSTED if the limit is reached. */
+  async withinLimit<Value>(run: () => Promise<Value>): Promise<Value> {
+    if (!this.calls.tryAcquire()) {
+      throw busyError(`${SET_CALLS_IN_FLIGHT_MAX} calls of this client to one set are in flight already`);
     }
     try {
       return await run();
     } finally {
-      this.end();
+      this.calls.release();
     }
-  }
-
-  /** A call begins; false: as many are under way as one set may have. */
-  begin(): boolean {
-    if (this.#callCount >= SET_CALLS_IN_FLIGHT_MAX) return false;
-    this.#callCount += 1;
-    return true;
-  }
-
-  end(): void {
-    this.#callCount -= 1;
-  }
-
-  /** The lane to the owner of a uid in halves of 32 bits; undefined: no table, outside of the set, or nobody owns it now. */
-  laneAt(low: number, high: number): Lane | undefined {
-    const { table } = this.cache;
-    const alloc = this.cache.allocAt(low, high);
-    if (alloc < 0 || table === undefined) return undefined;
-    if (table !== this.#lanesOf) {
-      this.#lanesOf = table;
-      this.#lanes = table.allocs.map(({ address }) => this.attempts.lane(address, false));
-    }
-    return this.#lanes[alloc];
   }
 
   close(): void {
     this.#isClosed = true;
+    this.health.close();
     this.#route.close();
-    this.attempts.close(new SeqError('CLOSED', 'the client was closed'));
+    this.attempts.close(closedError());
     this.#pool.close();
   }
 
@@ -152,123 +228,7 @@ export class SetLink {
     const inUse = new Set([...this.#seeds, ...this.cache.addresses()]);
     this.attempts.keepOnly(inUse);
     this.#pool.keepOnly(inUse);
-    for (const address of this.#failing) if (!inUse.has(address)) this.#failing.delete(address);
+    this.health.keepOnly(inUse);
     this.#events.onTable(table, previous);
-  }
-
-  #onOutcome(address: string, error: SeqError | undefined): void {
-    if (this.#isClosed || this.#failing.has(address) === (error !== undefined)) return;
-    if (error === undefined) this.#failing.delete(address);
-    else this.#failing.add(address);
-    this.#events.onEndpoint(address, error);
-  }
-}
-
-/** A uid that is in no set known so far makes the client ask for a newer map at most this often, in ms. */
-const MAP_REFRESH_EVERY_MS = 1_000;
-
-/**
- * All sets that a client reaches from its endpoints. The endpoints are nodes of one set, its home; the map that every set keeps
- * leads to the others. A client whose cluster has one set only never needs the map.
- */
-export class SetLinks {
-  readonly #config: ClientConfig;
-  readonly #events: LinkEvents;
-  readonly #watching: Watching;
-  readonly home: SetLink;
-  readonly #others = new Map<string, SetLink>();
-  #map: SetMap = NO_SETS;
-  #refreshedAtMs = Number.NEGATIVE_INFINITY;
-
-  constructor(config: ClientConfig, events: Omit<LinkEvents, 'onSets'>, watching: Watching) {
-    this.#config = config;
-    this.#watching = watching;
-    this.#events = { ...events, onSets: (sets) => this.#onSets(sets) };
-    this.home = this.#link(config.endpoints, { cluster: config.cluster, onLost: () => undefined });
-  }
-
-  get map(): SetMap {
-    return this.#map;
-  }
-
-  /** The links that there are, the home first. */
-  get all(): readonly SetLink[] {
-    return [this.home, ...this.#others.values()];
-  }
-
-  /**
-   * The link to the uid's set, once the client knows of it. Throws INVALID_ARGUMENT when the uid is in no set, and what needTable
-   * throws while the home has told nothing yet.
-   */
-  async linkOf(uid: Uid, scope: CallScope): Promise<SetLink> {
-    const known = this.find(uid);
-    if (known !== undefined) return known;
-    await persist(this.home.way, scope, () => needTable(this.home.way, scope));
-    const found = this.find(uid);
-    if (found !== undefined) return found;
-    await this.#refreshMap(scope);
-    return this.find(uid) ?? this.#refuse(uid);
-  }
-
-  /** As far as the client knows now; undefined: it does not know, or the uid is in no set. */
-  find(uid: Uid): SetLink | undefined {
-    const { table } = this.home.cache;
-    if (table !== undefined && contains(table.geometry, uid)) return this.home;
-    const entry = setOf(this.#map, uid);
-    return entry === undefined ? undefined : this.#linkTo(entry);
-  }
-
-  close(): void {
-    for (const link of this.all) link.close();
-  }
-
-  #refuse(uid: Uid): never {
-    const { table } = this.home.cache;
-    const sets = this.#map.sets.map(({ name, firstUid, lastUid }) => `${name} [${firstUid}, ${lastUid}]`);
-    if (sets.length > 0) throw new SeqError('INVALID_ARGUMENT', `uid must be in one of the sets, ${sets.slice(0, 10).join(', ')}, got ${uid}`);
-    // In the words that the only set there is has for it.
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `uid must be in this cluster's range [${table?.geometry.firstUid}, ${table?.geometry.lastUid}], got ${uid}`,
-    );
-  }
-
-  /** One fetch at a time, and not for every uid that somebody mistyped. */
-  async #refreshMap(scope: CallScope): Promise<void> {
-    const nowMs = this.#config.clock.nowMs();
-    if (nowMs - this.#refreshedAtMs < MAP_REFRESH_EVERY_MS) return;
-    this.#refreshedAtMs = nowMs;
-    await scope.wait(this.home.way.route.refresh());
-  }
-
-  #linkTo(entry: SetEntry): SetLink {
-    let link = this.#others.get(entry.name);
-    if (link === undefined) {
-      // The ids in the map bind nobody. Where all its seeds are dead the home may know newer ones.
-      link = this.#link(entry.seeds, { cluster: undefined, onLost: () => void this.home.way.route.refresh() });
-      this.#others.set(entry.name, link);
-    }
-    return link;
-  }
-
-  #link(seeds: readonly string[], more: { readonly cluster: string | undefined; readonly onLost: () => void }): SetLink {
-    return new SetLink({
-      ...more,
-      seeds,
-      config: this.#config,
-      setsVersion: () => this.#map.version,
-      events: this.#events,
-      watching: this.#watching,
-    });
-  }
-
-  /** Any set may tell a newer map. Sets never move, so what is open stays right; only its seeds may be others. */
-  #onSets(sets: SetMap): void {
-    if (sets.version <= this.#map.version) return;
-    this.#map = sets;
-    for (const { name, seeds } of sets.sets) {
-      const link = this.#others.get(name);
-      if (link !== undefined) link.seeds = seeds;
-    }
   }
 }

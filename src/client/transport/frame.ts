@@ -1,30 +1,55 @@
 import type { SeqError } from '../../base/errors.js';
-import type { Halves } from '../../base/uint64.js';
+import type { Span } from '../../base/tracing.js';
+import type { Uint64Parts } from '../../base/uint64.js';
 import type { OpsReply } from '../../rpc/codec/exchange.js';
-import type { ColumnRoom } from '../../rpc/codec/protobuf.js';
+import type { ColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
-import { protocol } from '../errors.js';
-import type { ClientMemory } from '../routing/watermarks.js';
+import { protocolError } from '../errors.js';
 
 const TWO_32 = 2 ** 32;
-const WORDS = 5;
-/** Operations that a frame has room for at first. */
-const OPS_FIRST = 16;
+const WORDS_PER_OP = 5;
+/** The initial capacity of a frame, in operations. */
+const INITIAL_CAPACITY = 16;
 
-/** Who waits for the answer in a place. */
+/**
+ * One or more operations for the same AllocSvr, addressed by index. Each is answered or fails exactly once, in any
+ * order. None of the methods throws.
+ */
+export interface Ops {
+  readonly size: number;
+  /** The floor that the caller passed, if any. Only a single operation can have one. */
+  readonly floor?: Uint64Parts | undefined;
+  /** The span of the attempt, if its call is traced. */
+  readonly span?: Span | undefined;
+  uidLow(index: number): number;
+  uidHigh(index: number): number;
+  /** How many consecutive numbers to allocate; 0 reads the last allocated number. */
+  count(index: number): number;
+  /** The deadline on the monotonic clock, or Infinity if a CallScope enforces it. */
+  readonly deadlineMs: number;
+  /** Whether the caller has stopped waiting, so that unsent operations can be skipped. */
+  readonly isDone: boolean;
+  /** Called when the operations starting at `from` are sent. Their outcome is unknown until an answer arrives. */
+  sent(from: number): void;
+  /** Delivers the first number as 32-bit halves. For a count of 0 it is the last number, or a bound unless `isExact`. */
+  answered(index: number, low: number, high: number, isExact: boolean): void;
+  failed(index: number, error: SeqError): void;
+}
+
+/** The recipient of an operation's answer. */
 type Waiter = Pick<Ops, 'deadlineMs' | 'answered' | 'failed'>;
-/** Stands where somebody waited too long: the answer still comes, and is remembered. */
-const NOBODY: Waiter = { deadlineMs: Number.POSITIVE_INFINITY, answered: () => undefined, failed: () => undefined };
+/** Replaces a waiter that timed out, so that the late answer is still validated and recorded. */
+const EXPIRED_WAITER: Waiter = { deadlineMs: Number.POSITIVE_INFINITY, answered: () => undefined, failed: () => undefined };
 
-/** Who judges answers, and remembers what was seen. */
-export interface Judge {
-  /** What is wrong with an answer; undefined: it is believed, and remembered. */
-  judge(answer: Answer): SeqError | undefined;
-  /** The error of one operation, as this client tells it. */
+/** Interprets the answers and errors in a reply. */
+export interface AnswerValidator {
+  /** Records a valid answer and returns `undefined`, or returns the reason for rejecting it. */
+  validate(answer: Answer): SeqError | undefined;
+  /** Converts the error of one operation into the error for its caller. */
   refusal(error: OpsReply['errors'][number]['error']): SeqError;
 }
 
-/** An answer with what it answers; one object for all of them. */
+/** An operation and its answer. One instance is reused to avoid allocations. */
 export interface Answer {
   uidLow: number;
   uidHigh: number;
@@ -37,179 +62,8 @@ export interface Answer {
   lastHigh: number;
   epoch: number;
   isExact: boolean;
-  /** Auditor.returnCount when its frame left. */
+  /** OrderChecker.returnCount at the time the frame was sent. */
   returnedBefore: number;
-}
-
-/** The columns that a frame is written in. */
-export interface Columns {
-  readonly uids: ColumnRoom;
-  readonly counts: ColumnRoom;
-  /** Of those that have one. */
-  readonly floors: ColumnRoom;
-  /** Of each floor the operation that it is for. */
-  readonly floorPlaces: ColumnRoom;
-}
-
-/** A frame on its way: whose operation stands in which place, and what it asked for. Used again once it is over. */
-export class SentFrame {
-  id = 0;
-  sentAtMs = 0;
-  /** The first moment at which some operation of it must have been answered. */
-  deadlineMs = 0;
-  /** No reply has come yet. */
-  isUnheard = true;
-  opCount = 0;
-  /** Some count is not 1. */
-  hasCounts = false;
-  /** Operations whose floor is not 0. */
-  floorCount = 0;
-  /** Auditor.returnCount when it left. */
-  returnedBefore = 0;
-  #leftCount = 0;
-  /** Undefined: settled. */
-  readonly #owners: (Waiter | undefined)[] = [];
-  #indexes = new Uint32Array(OPS_FIRST);
-  /** For each place: uid low and high, floor low and high, count. */
-  #words = new Uint32Array(OPS_FIRST * WORDS);
-
-  begin(id: number, sentAtMs: number, deadlineMs: number): void {
-    this.id = id;
-    this.sentAtMs = sentAtMs;
-    this.deadlineMs = deadlineMs;
-    this.isUnheard = true;
-    this.opCount = 0;
-    this.hasCounts = false;
-    this.floorCount = 0;
-    this.#leftCount = 0;
-  }
-
-  get isOver(): boolean {
-    return this.#leftCount === 0;
-  }
-
-  /** Takes in the operations [from, end) of `owner`, with the floors that are known of their uids, and writes their columns. */
-  add(owner: Ops, from: number, end: number, { memory, columns }: { readonly memory: ClientMemory; readonly columns: Columns }): void {
-    const { uids, counts, floors, floorPlaces } = columns;
-    if (this.opCount + end - from > this.#indexes.length) this.#grow();
-    const words = this.#words;
-    const given = owner.floor;
-    for (let index = from; index < end; index++) {
-      const place = this.opCount++;
-      const uidLow = owner.uidLow(index);
-      const uidHigh = owner.uidHigh(index);
-      const count = owner.count(index);
-      const known = memory.find(uidLow, uidHigh);
-      let floorLow = memory.floorLow(known);
-      let floorHigh = memory.floorHigh(known);
-      if (given !== undefined && (given.high > floorHigh || (given.high === floorHigh && given.low > floorLow))) {
-        floorLow = given.low;
-        floorHigh = given.high;
-      }
-      this.#owners[place] = owner;
-      this.#indexes[place] = index;
-      const at = place * WORDS;
-      words[at] = uidLow;
-      words[at + 1] = uidHigh;
-      words[at + 2] = floorLow;
-      words[at + 3] = floorHigh;
-      words[at + 4] = count;
-      uids.put(place, uidLow, uidHigh);
-      counts.put(place, count);
-      if (count !== 1) this.hasCounts = true;
-      if (floorLow === 0 && floorHigh === 0) continue;
-      floors.put(this.floorCount, floorLow, floorHigh);
-      floorPlaces.put(this.floorCount, place);
-      this.floorCount += 1;
-    }
-    owner.sent(from);
-    this.#leftCount += end - from;
-    if (owner.deadlineMs < this.deadlineMs) this.deadlineMs = owner.deadlineMs;
-  }
-
-  /** To what any frame needs: most clients never send so many. */
-  #grow(): void {
-    const indexes = new Uint32Array(OPS_PER_FRAME_MAX);
-    const words = new Uint32Array(OPS_PER_FRAME_MAX * WORDS);
-    indexes.set(this.#indexes);
-    words.set(this.#words);
-    this.#indexes = indexes;
-    this.#words = words;
-  }
-
-  /** Settles what the reply answers. Throws PROTOCOL when it does not fit; what it settled until there stays settled. */
-  take(reply: OpsReply, judge: Judge): void {
-    this.isUnheard = false;
-    const { opCount, places, seqs, epoch, epochs } = reply;
-    if (places === undefined && opCount !== this.opCount) throw protocol(`${opCount} answers for a frame of ${this.opCount}`);
-    const errors = errorsOf(reply);
-    const inexact = reply.inexact.length === 0 ? undefined : new Set(reply.inexact);
-    ANSWER.returnedBefore = this.returnedBefore;
-    for (let at = 0; at < opCount; at++) {
-      const place = places === undefined ? at : places.low(at);
-      const owner = this.#owners[place];
-      if (place >= this.opCount || owner === undefined)
-        throw protocol(`an answer for place ${place} of a frame of ${this.opCount}, which waits for none`);
-      const index = this.#indexes[place] ?? 0;
-      const detail = errors?.get(place);
-      // An error that cannot be read is the stream's: whoever waits must still be here to be told.
-      const refusal = detail === undefined ? undefined : judge.refusal(detail);
-      this.#owners[place] = undefined;
-      this.#leftCount -= 1;
-      if (refusal !== undefined) {
-        owner.failed(index, refusal);
-        continue;
-      }
-      const answer = this.#read(place, seqs.low(at), seqs.high(at));
-      answer.epoch = epochs === undefined ? epoch : epochs.high(at) * TWO_32 + epochs.low(at);
-      answer.isExact = inexact === undefined || !inexact.has(place);
-      const wrong = judge.judge(answer);
-      if (wrong === undefined) owner.answered(index, answer.low, answer.high, answer.isExact);
-      else owner.failed(index, wrong);
-    }
-  }
-
-  /** Every operation that was not answered fails. */
-  fail(error: SeqError): void {
-    for (let place = 0; place < this.opCount; place++) {
-      const owner = this.#owners[place];
-      if (owner === undefined) continue;
-      this.#owners[place] = undefined;
-      this.#leftCount -= 1;
-      owner.failed(this.#indexes[place] ?? 0, error);
-    }
-  }
-
-  /** Those fail whose own time is over, and their answers are still awaited; the others go on. `limitMs`: what every operation of the frame may take. */
-  expire(nowMs: number, error: SeqError, limitMs: number): void {
-    let next = this.sentAtMs + limitMs;
-    for (let place = 0; place < this.opCount; place++) {
-      const owner = this.#owners[place];
-      if (owner === undefined) continue;
-      if (owner.deadlineMs <= nowMs) {
-        this.#owners[place] = NOBODY;
-        owner.failed(this.#indexes[place] ?? 0, error);
-      } else if (owner.deadlineMs < next) next = owner.deadlineMs;
-    }
-    this.deadlineMs = next;
-  }
-
-  #read(place: number, low: number, high: number): Answer {
-    const words = this.#words;
-    const at = place * WORDS;
-    const count = words[at + 4] ?? 0;
-    ANSWER.uidLow = words[at] ?? 0;
-    ANSWER.uidHigh = words[at + 1] ?? 0;
-    ANSWER.floorLow = words[at + 2] ?? 0;
-    ANSWER.floorHigh = words[at + 3] ?? 0;
-    ANSWER.count = count;
-    ANSWER.low = low;
-    ANSWER.high = high;
-    const last = count > 1 ? low + count - 1 : low;
-    ANSWER.lastLow = last >>> 0;
-    ANSWER.lastHigh = last < TWO_32 ? high : high + 1;
-    return ANSWER;
-  }
 }
 
 const ANSWER: Answer = {
@@ -227,30 +81,196 @@ const ANSWER: Answer = {
   returnedBefore: 0,
 };
 
+/** Looks up the highest number received for a uid. find() returns the offset that the other methods take. */
+export interface Floors {
+  find(uidLow: number, uidHigh: number): number;
+  floorLow(at: number): number;
+  floorHigh(at: number): number;
+}
+
+/** The column buffers from which a frame is encoded. */
+interface Columns {
+  readonly uids: ColumnBuffer;
+  readonly counts: ColumnBuffer;
+  /** The floors that are not 0. */
+  readonly floors: ColumnBuffer;
+  /** For each floor, the index of its operation. */
+  readonly floorIndexes: ColumnBuffer;
+}
+
+/** A frame in flight, with the request and the waiter of each operation. Reused once all are settled. */
+export class SentFrame {
+  id = 0;
+  sentAtMs = 0;
+  /** The earliest deadline of any operation in the frame. */
+  deadlineMs = 0;
+  /** True until the first reply to this frame arrives. */
+  awaitsFirstReply = true;
+  opCount = 0;
+  /** Whether any operation has a count other than 1. */
+  hasCounts = false;
+  /** Operations whose floor is not 0. */
+  floorCount = 0;
+  /** OrderChecker.returnCount at the time the frame was sent. */
+  returnedBefore = 0;
+  /** The span of the first traced attempt, whose trace context the frame carries. */
+  span: Span | undefined;
+  #pendingCount = 0;
+  /** An entry is `undefined` once its operation is settled. */
+  readonly #waiters: (Waiter | undefined)[] = [];
+  #waiterIndexes = new Uint32Array(INITIAL_CAPACITY);
+  /** Five words per operation: uid low, uid high, floor low, floor high, count. */
+  #words = new Uint32Array(INITIAL_CAPACITY * WORDS_PER_OP);
+
+  begin(id: number, sentAtMs: number, deadlineMs: number): void {
+    this.id = id;
+    this.sentAtMs = sentAtMs;
+    this.deadlineMs = deadlineMs;
+    this.awaitsFirstReply = true;
+    this.opCount = 0;
+    this.hasCounts = false;
+    this.floorCount = 0;
+    this.span = undefined;
+    this.#pendingCount = 0;
+  }
+
+  get isDone(): boolean {
+    return this.#pendingCount === 0;
+  }
+
+  /** Appends the operations [from, end) of `ops` with their floors, and writes them to the columns. */
+  add(ops: Ops, from: number, end: number, { watermarks, columns }: { readonly watermarks: Floors; readonly columns: Columns }): void {
+    const { uids, counts, floors, floorIndexes } = columns;
+    if (this.opCount + end - from > this.#waiterIndexes.length) this.#grow();
+    const words = this.#words;
+    const callerFloor = ops.floor;
+    for (let waiterIndex = from; waiterIndex < end; waiterIndex++) {
+      const index = this.opCount++;
+      const uidLow = ops.uidLow(waiterIndex);
+      const uidHigh = ops.uidHigh(waiterIndex);
+      const count = ops.count(waiterIndex);
+      const known = watermarks.find(uidLow, uidHigh);
+      let floorLow = watermarks.floorLow(known);
+      let floorHigh = watermarks.floorHigh(known);
+      if (callerFloor !== undefined && (callerFloor.high > floorHigh || (callerFloor.high === floorHigh && callerFloor.low > floorLow))) {
+        floorLow = callerFloor.low;
+        floorHigh = callerFloor.high;
+      }
+      this.#waiters[index] = ops;
+      this.#waiterIndexes[index] = waiterIndex;
+      const at = index * WORDS_PER_OP;
+      words[at] = uidLow;
+      words[at + 1] = uidHigh;
+      words[at + 2] = floorLow;
+      words[at + 3] = floorHigh;
+      words[at + 4] = count;
+      uids.put(index, uidLow, uidHigh);
+      counts.put(index, count);
+      if (count !== 1) this.hasCounts = true;
+      if (floorLow === 0 && floorHigh === 0) continue;
+      floors.put(this.floorCount, floorLow, floorHigh);
+      floorIndexes.put(this.floorCount, index);
+      this.floorCount += 1;
+    }
+    ops.sent(from);
+    if (ops.span !== undefined) this.#attachSpan(ops.span);
+    this.#pendingCount += end - from;
+    if (ops.deadlineMs < this.deadlineMs) this.deadlineMs = ops.deadlineMs;
+  }
+
+  /** A frame carries only one trace context. Further attempts link to the first, which leads to the server's spans. */
+  #attachSpan(span: Span): void {
+    if (this.span === undefined) this.span = span;
+    else if (this.span !== span) span.link(this.span);
+  }
+
+  /** Grows to the maximum frame size, which most clients never need. */
+  #grow(): void {
+    const indexes = new Uint32Array(OPS_PER_FRAME_MAX);
+    const words = new Uint32Array(OPS_PER_FRAME_MAX * WORDS_PER_OP);
+    indexes.set(this.#waiterIndexes);
+    words.set(this.#words);
+    this.#waiterIndexes = indexes;
+    this.#words = words;
+  }
+
+  /** Settles the operations that the reply answers. Throws PROTOCOL at the first mismatch; earlier ones stay settled. */
+  settle(reply: OpsReply, validator: AnswerValidator): void {
+    this.awaitsFirstReply = false;
+    const { opCount, places, seqs, epoch, epochs } = reply;
+    if (places === undefined && opCount !== this.opCount) throw protocolError(`${opCount} answers for a frame of ${this.opCount}`);
+    const errors = errorsOf(reply);
+    const inexact = reply.inexact.length === 0 ? undefined : new Set(reply.inexact);
+    ANSWER.returnedBefore = this.returnedBefore;
+    for (let at = 0; at < opCount; at++) {
+      const index = places === undefined ? at : places.low(at);
+      const waiter = this.#waiters[index];
+      if (index >= this.opCount || waiter === undefined)
+        throw protocolError(`an unexpected answer at index ${index} of a frame of ${this.opCount} operations`);
+      const waiterIndex = this.#waiterIndexes[index] ?? 0;
+      const detail = errors?.get(index);
+      // Decode the error BEFORE removing the waiter. If decoding throws, the stream must still be able to fail the
+      // waiter.
+      const refusal = detail === undefined ? undefined : validator.refusal(detail);
+      this.#waiters[index] = undefined;
+      this.#pendingCount -= 1;
+      if (refusal !== undefined) {
+        waiter.failed(waiterIndex, refusal);
+        continue;
+      }
+      const answer = this.#read(index, seqs.low(at), seqs.high(at));
+      answer.epoch = epochs === undefined ? epoch : epochs.high(at) * TWO_32 + epochs.low(at);
+      answer.isExact = inexact === undefined || !inexact.has(index);
+      const invalid = validator.validate(answer);
+      if (invalid === undefined) waiter.answered(waiterIndex, answer.low, answer.high, answer.isExact);
+      else waiter.failed(waiterIndex, invalid);
+    }
+  }
+
+  /** Fails all unanswered operations. */
+  fail(error: SeqError): void {
+    for (let index = 0; index < this.opCount; index++) {
+      const waiter = this.#waiters[index];
+      if (waiter === undefined) continue;
+      this.#waiters[index] = undefined;
+      this.#pendingCount -= 1;
+      waiter.failed(this.#waiterIndexes[index] ?? 0, error);
+    }
+  }
+
+  /** Fails the operations past their deadline; their answers are still expected. `limitMs` is the frame's timeout. */
+  expire(nowMs: number, error: SeqError, limitMs: number): void {
+    let next = this.sentAtMs + limitMs;
+    for (let index = 0; index < this.opCount; index++) {
+      const waiter = this.#waiters[index];
+      if (waiter === undefined) continue;
+      if (waiter.deadlineMs <= nowMs) {
+        this.#waiters[index] = EXPIRED_WAITER;
+        waiter.failed(this.#waiterIndexes[index] ?? 0, error);
+      } else if (waiter.deadlineMs < next) next = waiter.deadlineMs;
+    }
+    this.deadlineMs = next;
+  }
+
+  #read(index: number, low: number, high: number): Answer {
+    const words = this.#words;
+    const at = index * WORDS_PER_OP;
+    const count = words[at + 4] ?? 0;
+    ANSWER.uidLow = words[at] ?? 0;
+    ANSWER.uidHigh = words[at + 1] ?? 0;
+    ANSWER.floorLow = words[at + 2] ?? 0;
+    ANSWER.floorHigh = words[at + 3] ?? 0;
+    ANSWER.count = count;
+    ANSWER.low = low;
+    ANSWER.high = high;
+    const last = count > 1 ? low + count - 1 : low;
+    ANSWER.lastLow = last >>> 0;
+    ANSWER.lastHigh = last < TWO_32 ? high : high + 1;
+    return ANSWER;
+  }
+}
+
 function errorsOf({ errors }: OpsReply): Map<number, OpsReply['errors'][number]['error']> | undefined {
   if (errors.length === 0) return undefined;
   return new Map(errors.map(({ place, error }) => [place, error]));
-}
-
-/**
- * One or several operations that go to one AllocSvr together, by their index. Each is answered or fails once, in any order; then whoever
- * waits is told. None of these methods throws.
- */
-export interface Ops {
-  readonly size: number;
-  /** The highest number that the caller has seen for the uid, when it says so; of one operation only. */
-  readonly floor?: Halves | undefined;
-  uidLow(index: number): number;
-  uidHigh(index: number): number;
-  /** How many neighbouring numbers; 0: the last number handed out. */
-  count(index: number): number;
-  /** On the clock's monotonic axis: then whoever waits waits no longer. Infinity: somebody else sees to that. */
-  readonly deadlineMs: number;
-  /** Nobody waits any more: what is not sent yet need not be. */
-  readonly isOver: boolean;
-  /** Operations from that one on are on their way: from now on nobody knows what became of it until an answer comes. */
-  sent(from: number): void;
-  /** The first number in halves of 32 bits; for a count of 0 the last one handed out, `isExact` or an upper bound. */
-  answered(index: number, low: number, high: number, isExact: boolean): void;
-  failed(index: number, error: SeqError): void;
 }

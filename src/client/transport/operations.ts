@@ -1,14 +1,19 @@
 import { SeqError } from '../../base/errors.js';
 import type { Span } from '../../base/tracing.js';
-import { bigOf, type Halves, highOf, lowOf } from '../../base/uint64.js';
+import { toBigInt, type Uint64Parts, highOf, lowOf } from '../../base/uint64.js';
 import type { Seq, Uid } from '../../model/ids.js';
 import type { CallScope } from '../retry.js';
-import { boarded } from './frame-trace.js';
 import type { Ops } from './frame.js';
-import type { Lane } from './stream.js';
+import type { OperationStream } from './stream.js';
 
-/** What one operation came to, in halves of 32 bits. */
-export interface OneAnswer {
+/** What an attempt needs from its call. It is read at send time, because the attempt may be queued first. */
+export type AttemptScope = Pick<CallScope, 'stopError' | 'signal' | 'attempt'> & {
+  /** The number of attempts so far; counted only for traced calls. */
+  attemptCount?: number;
+};
+
+/** The result of one operation, as 32-bit halves. */
+interface OpResult {
   readonly low: number;
   readonly high: number;
   readonly isExact: boolean;
@@ -17,44 +22,44 @@ export interface OneAnswer {
 interface OpsOptions {
   readonly address: string;
   readonly scope: AttemptScope;
-  /** Of this attempt, which ends it; undefined: its call belongs to no sampled trace. */
+  /** The attempt's span, which ends with the operations; `undefined` if the call is not traced. */
   readonly span: Span | undefined;
 }
 
-/** Operations that end with their call's scope, whatever becomes of them on the way. */
+/** Operations of the slow path. They fail as soon as their call's scope ends, whether or not they were sent. */
 abstract class ScopedOps<Value> implements Ops {
   abstract readonly size: number;
   readonly deadlineMs = Number.POSITIVE_INFINITY;
   readonly #address: string;
   readonly #scope: AttemptScope;
-  readonly #span: Span | undefined;
+  readonly span: Span | undefined;
   readonly #onStop = (): void => this.#stop();
   #isSent = false;
-  #isOver = false;
+  #isDone = false;
   #resolve: (value: Value) => void = () => undefined;
   #reject: (error: SeqError) => void = () => undefined;
 
   constructor({ address, scope, span }: OpsOptions) {
     this.#address = address;
-    this.#span = span;
+    this.span = span;
     this.#scope = scope;
   }
 
-  /** Goes on that lane; resolves or rejects once. */
-  on(lane: Pick<Lane, 'send'>): Promise<Value> {
+  /** Sends the operations and returns their result. */
+  sendOn(stream: Pick<OperationStream, 'send'>): Promise<Value> {
     return new Promise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
-      if (this.isOver) return;
+      if (this.isDone) return;
       this.#scope.signal.addEventListener('abort', this.#onStop, { once: true });
-      lane.send(this);
+      stream.send(this);
     });
   }
 
-  /** A busy process may be late with the timer that says so: the budget is over when the clock says it. */
-  get isOver(): boolean {
-    if (!this.#isOver && this.#scope.stopError !== undefined) this.#stop();
-    return this.#isOver;
+  /** Polls the scope, because its timer may fire late in a busy process. */
+  get isDone(): boolean {
+    if (!this.#isDone && this.#scope.stopError !== undefined) this.#stop();
+    return this.#isDone;
   }
 
   abstract uidLow(index: number): number;
@@ -65,33 +70,32 @@ abstract class ScopedOps<Value> implements Ops {
 
   sent(): void {
     this.#isSent = true;
-    if (this.#span !== undefined) boarded(this.#span);
   }
 
-  protected done(value: Value): void {
+  protected resolve(value: Value): void {
     if (!this.#end()) return;
-    this.#span?.end();
+    this.span?.end();
     this.#resolve(value);
   }
 
-  protected lost(error: SeqError): void {
+  protected reject(error: SeqError): void {
     if (!this.#end()) return;
-    this.#span?.fail(error.code);
+    this.span?.fail(error.code);
     this.#reject(error);
   }
 
-  /** False: it was over before. */
+  /** Returns false if the operations had already ended. */
   #end(): boolean {
-    if (this.#isOver) return false;
-    this.#isOver = true;
+    if (this.#isDone) return false;
+    this.#isDone = true;
     this.#scope.signal.removeEventListener('abort', this.#onStop);
     return true;
   }
 
   #stop(): void {
     const { stopError } = this.#scope;
-    if (!this.#isSent && stopError !== undefined) return this.lost(stopError.with({ definite: true }));
-    this.lost(
+    if (!this.#isSent && stopError !== undefined) return this.reject(stopError.with({ definite: true }));
+    this.reject(
       new SeqError('ABORTED', 'the call was aborted by its signal', {
         definite: !this.#isSent,
         endpoint: this.#address,
@@ -101,15 +105,15 @@ abstract class ScopedOps<Value> implements Ops {
   }
 }
 
-/** One operation. */
-export class OneOp extends ScopedOps<OneAnswer> {
+/** A single `next`, `nextRange` or `current` operation. */
+export class SingleOp extends ScopedOps<OpResult> {
   readonly size = 1;
-  readonly floor: Halves | undefined;
+  readonly floor: Uint64Parts | undefined;
   readonly #low: number;
   readonly #high: number;
   readonly #count: number;
 
-  /** `count` 0: the last number handed out. `floor` 0: the caller names none. */
+  /** A `count` of 0 reads the last allocated number. A `floor` of 0 means no floor. */
   constructor(options: OpsOptions & { readonly uid: Uid; readonly count: number; readonly floor: bigint }) {
     super(options);
     this.floor = options.floor === 0n ? undefined : { low: lowOf(options.floor), high: highOf(options.floor) };
@@ -131,24 +135,24 @@ export class OneOp extends ScopedOps<OneAnswer> {
   }
 
   answered(_index: number, low: number, high: number, isExact: boolean): void {
-    this.done({ low, high, isExact });
+    this.resolve({ low, high, isExact });
   }
 
   failed(_index: number, error: SeqError): void {
-    this.lost(error);
+    this.reject(error);
   }
 }
 
-/** One number for each of many uids: a number or an error in each place. */
-export class ManyOps extends ScopedOps<(Seq | SeqError)[]> {
+/** Allocates one number for each uid. Each result is a number or an error. */
+export class BatchOps extends ScopedOps<(Seq | SeqError)[]> {
   readonly #uids: readonly Uid[];
   readonly #items: (Seq | SeqError)[] = [];
-  #leftCount: number;
+  #pendingCount: number;
 
   constructor(options: OpsOptions & { readonly uids: readonly Uid[] }) {
     super(options);
     this.#uids = options.uids;
-    this.#leftCount = options.uids.length;
+    this.#pendingCount = options.uids.length;
   }
 
   get size(): number {
@@ -168,7 +172,7 @@ export class ManyOps extends ScopedOps<(Seq | SeqError)[]> {
   }
 
   answered(index: number, low: number, high: number): void {
-    this.#settle(index, bigOf(low, high) as Seq);
+    this.#settle(index, toBigInt(low, high) as Seq);
   }
 
   failed(index: number, error: SeqError): void {
@@ -177,13 +181,7 @@ export class ManyOps extends ScopedOps<(Seq | SeqError)[]> {
 
   #settle(index: number, item: Seq | SeqError): void {
     this.#items[index] = item;
-    this.#leftCount -= 1;
-    if (this.#leftCount === 0) this.done(this.#items);
+    this.#pendingCount -= 1;
+    if (this.#pendingCount === 0) this.resolve(this.#items);
   }
 }
-
-/** What an attempt needs of its call: asked when the attempt is sent, for it may have to wait for its turn before. */
-export type AttemptScope = Pick<CallScope, 'stopError' | 'signal' | 'attempt'> & {
-  /** Attempts of a traced call, so far. */
-  attemptCount?: number;
-};

@@ -1,185 +1,182 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
-import type { Halves } from '../../base/uint64.js';
+import type { Span } from '../../base/tracing.js';
+import type { Uint64Parts } from '../../base/uint64.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { encodeOpsFrame, exchangeMethod, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
-import { ColumnRoom } from '../../rpc/codec/protobuf.js';
+import { ColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
-import { protocol } from '../errors.js';
+import { protocolError } from '../errors.js';
 import { ATTEMPT_MAX_MS } from '../retry.js';
-import type { ClientMemory } from '../routing/watermarks.js';
-import { departed } from './frame-trace.js';
-import { type Judge, type Ops, SentFrame } from './frame.js';
+import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.js';
 
-/** How many frames may be on their way without any reply: enough that client and server are both busy. */
+/** The maximum number of frames without any reply. Two keep both client and server busy. */
 export const FRAMES_IN_FLIGHT = 2;
-/** With so many operations a frame goes at once while there is room on the way; with fewer it waits for the end of the turn. */
-export const OPS_TO_GO = 128;
-/** Frames with operations that wait at the server, for a raise or for a section on the move; as many as the server takes. */
-export const FRAMES_PENDING_MAX = 1_000;
-/** What the server is told to wait at most, in ms: its own answer comes before this side gives up. */
-const SERVER_PATIENCE_MS = 900;
+/** This many queued operations are sent immediately if the stream has capacity. Fewer wait for the end of the turn. */
+export const FLUSH_THRESHOLD_OPS = 128;
+/** The maximum number of frames waiting at the server for a raise or a handoff. Matches the server's limit. */
+const FRAMES_PENDING_MAX = 1_000;
+/** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
+const SERVER_TIMEOUT_MS = 900;
 const FRAME_ID_MAX = 2 ** 32 - 1;
 
-/** Of all lanes: a frame is written and encoded in one go. */
+/** Shared by all streams, which is safe because a frame is filled and encoded synchronously. */
 const COLUMNS = {
-  uids: new ColumnRoom({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
-  counts: new ColumnRoom({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
-  floors: new ColumnRoom({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
-  floorPlaces: new ColumnRoom({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
+  uids: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
+  counts: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
+  floors: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
+  floorIndexes: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
 };
 
-/** What a lane asks about the table and what was seen. */
-export interface Guide extends Judge {
-  readonly memory: ClientMemory;
+/** Supplies a stream with what the client knows from earlier replies, and processes new ones. */
+export interface ReplyHandler extends AnswerValidator {
+  readonly watermarks: Floors;
   versions(): { readonly routingVersion: Version; readonly heardVersion: Version };
-  /** Keeps what a reply says of the route. */
-  heard(reply: OpsReply): void;
-  /** Numbers that the auditor has seen return. */
+  /** Called for each reply BEFORE its answers are validated. */
+  onReply(reply: OpsReply, receivedAtMs: number): void;
+  /** Returns OrderChecker.returnCount, or 0 if order checking is disabled. */
   returnCount(): number;
-  /** The stream answered, or failed: `error` as it happened. Returns it as the callers see it. */
-  outcome(error: SeqError): SeqError;
-  answered(): void;
+  /** Reports a failure of the stream and returns the error for the callers. */
+  onFailure(error: SeqError): SeqError;
 }
 
-export interface LaneOptions {
+interface OperationStreamOptions {
   readonly channel: () => Pick<Channel, 'duplexStream' | 'errorOf' | 'unanswered'>;
   readonly clock: Clock;
-  readonly guide: Guide;
+  readonly handler: ReplyHandler;
   readonly strict: boolean;
 }
 
 /**
- * The operations of one client on their way to one AllocSvr: frames of one turn's calls on one stream, several on their way at once, the
- * rest in line. A stream that breaks, stalls or talks nonsense is given up with what is on it, which failed as one attempt; the next
- * frame opens another.
+ * Sends a client's operations to one AllocSvr. The calls of one turn are batched into frames, which are pipelined on
+ * one gRPC stream; the rest wait in a queue. If the stream breaks, stalls or violates the protocol, it is cancelled and
+ * its operations fail as one attempt. The next frame opens a new stream.
  */
-export class Lane {
-  readonly #options: LaneOptions;
-  readonly #line = new Line();
+export class OperationStream {
+  readonly #options: OperationStreamOptions;
+  readonly #queue = new SendQueue();
   readonly #frames = new Map<number, SentFrame>();
-  readonly #spare: SentFrame[] = [];
-  /** One reply a turn: the callers that it frees send their next frame while the next reply is read, so client and server work in parallel. */
+  readonly #freeFrames: SentFrame[] = [];
+  /** Processes one reply per turn, so that its callers send their next frame first and keep the server busy. */
   readonly #replies: FairQueue;
   #stream: OpsClientStream | undefined;
   #lastId = 0;
-  /** When the stream last brought something, in ms of the clock. */
-  #heardAtMs = Number.NEGATIVE_INFINITY;
+  #lastReplyAtMs = Number.NEGATIVE_INFINITY;
   /** Frames without any reply. */
-  #unheardCount = 0;
+  #unansweredCount = 0;
   #isFull = false;
-  #isFlushDue = false;
+  #isFlushScheduled = false;
   #cancelTimer: (() => void) | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
-  /** Read once a turn. */
+  /** The time of the current turn; NaN until it is read. */
   #nowMs = Number.NaN;
   #isClosed = false;
   #isRetired = false;
 
-  constructor(options: LaneOptions) {
+  constructor(options: OperationStreamOptions) {
     this.#options = options;
     this.#replies = new FairQueue(options.clock, { tasksPerTurn: 1 });
   }
 
-  /** The time of this turn, in ms of the clock's monotonic axis: good for budgets. */
+  /** Returns the monotonic time, read once per turn. That is precise enough for deadlines. */
   turnMs(): number {
     if (Number.isNaN(this.#nowMs)) {
       this.#nowMs = this.#options.clock.nowMs();
-      this.#dueFlush();
+      this.#scheduleFlush();
     }
     return this.#nowMs;
   }
 
-  /** Operations are in line. */
+  /** Whether any operations are queued. */
   get isWaiting(): boolean {
-    return this.#line.opCount > 0;
+    return this.#queue.opCount > 0;
   }
 
-  /** `unheardFrames` and `fullStreams` decide whether anything is sent at all. */
+  /** Includes `unheardFrames` and `fullStreams` because a leak in either would block all sending. */
   get underWay(): UnderWay {
     return {
-      opsInLine: this.#line.opCount,
+      opsInLine: this.#queue.opCount,
       frames: this.#frames.size,
-      unheardFrames: this.#unheardCount,
+      unheardFrames: this.#unansweredCount,
       fullStreams: Number(this.#isFull),
       unreadReplies: this.#replies.waitingCount,
     };
   }
 
-  /** Never throws: what goes wrong is told to `ops`, and not before this turn is over. */
+  /** Queues operations for sending. Never throws; failures are reported to `ops` asynchronously. */
   send(ops: Ops): void {
-    this.#line.push(ops);
-    // Who comes with many at once fills a frame with others of the same turn, unless there is nothing to wait for.
-    const isReady = ops.size === 1 ? this.#line.opCount >= OPS_TO_GO : this.#unheardCount === 0;
-    if (!isReady || !this.#hasRoom()) return this.#dueFlush();
-    this.#sendFrame(ops.size === 1 ? OPS_TO_GO : OPS_PER_FRAME_MAX);
+    this.#queue.push(ops);
+    // A batch shares a frame with other calls of this turn, unless the stream is idle.
+    const isReady = ops.size === 1 ? this.#queue.opCount >= FLUSH_THRESHOLD_OPS : this.#unansweredCount === 0;
+    if (!isReady || !this.#canSend()) return this.#scheduleFlush();
+    this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
   }
 
-  /** Those that wait in line for nothing fail: `isStale` says why, or nothing. */
-  dropStale(errorFor: (uidLow: number, uidHigh: number) => SeqError | undefined): void {
-    this.#line.drop(errorFor);
+  /** Fails the queued operations for which `errorFor` returns an error. */
+  failQueued(errorFor: (uidLow: number, uidHigh: number) => SeqError | undefined): void {
+    this.#queue.drop(errorFor);
   }
 
-  /** Nobody will be sent here any more; what is on its way may still be answered. */
+  /** Closes the stream once its remaining operations are answered. No further operations may be sent. */
   retire(): void {
     this.#isRetired = true;
-    if (this.#frames.size === 0 && !this.isWaiting) this.#letGo();
+    if (this.#frames.size === 0 && !this.isWaiting) this.#release();
   }
 
-  /** Ends everything: what is in line fails with the error for certain, and what is on the way may have been done. */
+  /** Fails all operations. The error is definite for queued operations and indefinite for those already sent. */
   close(error: SeqError): void {
     this.#isClosed = true;
     this.#cancelTimer?.();
-    this.#giveUp(error.with({ definite: false }));
-    this.#line.fail(error.with({ definite: true }));
+    this.#abandon(error.with({ definite: false }));
+    this.#queue.fail(error.with({ definite: true }));
   }
 
-  #hasRoom(): boolean {
-    return !this.#isFull && this.#unheardCount < FRAMES_IN_FLIGHT && this.#frames.size < FRAMES_PENDING_MAX;
+  #canSend(): boolean {
+    return !this.#isFull && this.#unansweredCount < FRAMES_IN_FLIGHT && this.#frames.size < FRAMES_PENDING_MAX;
   }
 
-  #dueFlush(): void {
-    if (this.#isFlushDue) return;
-    this.#isFlushDue = true;
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
     queueMicrotask(() => {
-      this.#isFlushDue = false;
+      this.#isFlushScheduled = false;
       this.#flush();
       this.#nowMs = Number.NaN;
     });
   }
 
   #flush(): void {
-    while (this.#line.opCount > 0 && this.#hasRoom() && !this.#isClosed) this.#sendFrame(OPS_PER_FRAME_MAX);
-    this.#watch(this.#line.deadlineMs);
+    while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed) this.#sendFrame(OPS_PER_FRAME_MAX);
+    this.#armTimer(this.#queue.deadlineMs);
   }
 
   #sendFrame(opCountMax: number): void {
-    const { guide, strict } = this.#options;
+    const { handler, strict } = this.#options;
     const nowMs = this.turnMs();
-    const frame = this.#spare.pop() ?? new SentFrame();
+    const frame = this.#freeFrames.pop() ?? new SentFrame();
     frame.begin(this.#nextId(), nowMs, nowMs + ATTEMPT_MAX_MS);
-    frame.returnedBefore = guide.returnCount();
-    const known = { memory: guide.memory, columns: COLUMNS };
-    this.#line.take(opCountMax, (ops, from, end) => frame.add(ops, from, end, known));
-    if (frame.opCount === 0) return void this.#spare.push(frame);
-    const { uids, counts, floors, floorPlaces } = COLUMNS;
+    frame.returnedBefore = handler.returnCount();
+    const context = { watermarks: handler.watermarks, columns: COLUMNS };
+    this.#queue.take(opCountMax, (ops, from, end) => frame.add(ops, from, end, context));
+    if (frame.opCount === 0) return void this.#freeFrames.push(frame);
+    const { uids, counts, floors, floorIndexes } = COLUMNS;
     const bytes = encodeOpsFrame({
       id: frame.id,
-      ...guide.versions(),
+      ...handler.versions(),
       strict,
-      timeoutMs: SERVER_PATIENCE_MS,
+      timeoutMs: SERVER_TIMEOUT_MS,
       opCount: frame.opCount,
       uids,
       counts: frame.hasCounts ? counts : undefined,
-      floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorPlaces, length: frame.floorCount },
-      traceparent: departed(),
+      floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorIndexes, length: frame.floorCount },
+      traceparent: frame.span?.traceparent ?? '',
     });
     this.#frames.set(frame.id, frame);
-    this.#unheardCount += 1;
-    this.#watch(frame.deadlineMs);
+    this.#unansweredCount += 1;
+    this.#armTimer(frame.deadlineMs);
     this.#stream ??= this.#open();
     this.#isFull = !this.#stream.write(bytes);
   }
@@ -195,7 +192,7 @@ export class Lane {
     const stream = channel.duplexStream(exchangeMethod);
     const isInUse = (): boolean => this.#stream === stream;
     stream.on('data', (reply: OpsReply | SeqError) => {
-      if (isInUse()) this.#replies.run(() => isInUse() && this.#take(reply));
+      if (isInUse()) this.#replies.run(() => isInUse() && this.#onReply(reply));
     });
     stream.on('drain', () => {
       if (!isInUse()) return;
@@ -203,41 +200,40 @@ export class Lane {
       this.#flush();
     });
     stream.on('error', (error: StreamError) => {
-      // A connection that is stuck is replaced there, so it hears of streams that were given up, too.
-      const told = channel.errorOf(error);
-      if (isInUse()) this.#fail(told);
+      // errorOf() also replaces a stuck connection, so call it even for an abandoned stream.
+      const converted = channel.errorOf(error);
+      if (isInUse()) this.#fail(converted);
     });
     stream.on('end', () => isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })));
     return stream;
   }
 
-  #take(reply: OpsReply | SeqError): void {
+  #onReply(reply: OpsReply | SeqError): void {
     if (reply instanceof SeqError) return this.#fail(reply);
     const frame = this.#frames.get(reply.id);
-    if (frame === undefined) return this.#fail(protocol(`a reply to frame ${reply.id}, which was not sent`));
-    const { guide, clock } = this.#options;
-    this.#heardAtMs = clock.nowMs();
-    guide.answered();
-    guide.heard(reply);
-    if (frame.isUnheard) this.#unheardCount -= 1;
+    if (frame === undefined) return this.#fail(protocolError(`a reply to frame ${reply.id}, which was not sent`));
+    const { handler, clock } = this.#options;
+    this.#lastReplyAtMs = clock.nowMs();
+    handler.onReply(reply, this.#lastReplyAtMs);
+    if (frame.awaitsFirstReply) this.#unansweredCount -= 1;
     try {
-      frame.take(reply, guide);
+      frame.settle(reply, handler);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       return this.#fail(error);
     }
-    this.#retire(frame);
-    if (this.isWaiting) this.#dueFlush();
-    else if (this.#isRetired && this.#frames.size === 0) this.#letGo();
+    this.#recycle(frame);
+    if (this.isWaiting) this.#scheduleFlush();
+    else if (this.#isRetired && this.#frames.size === 0) this.#release();
   }
 
-  #retire(frame: SentFrame): void {
-    if (!frame.isOver) return;
+  #recycle(frame: SentFrame): void {
+    if (!frame.isDone) return;
     this.#frames.delete(frame.id);
-    if (this.#spare.length < FRAMES_IN_FLIGHT) this.#spare.push(frame);
+    if (this.#freeFrames.length < FRAMES_IN_FLIGHT) this.#freeFrames.push(frame);
   }
 
-  #letGo(): void {
+  #release(): void {
     this.#cancelTimer?.();
     this.#timerAtMs = Number.POSITIVE_INFINITY;
     const stream = this.#stream;
@@ -245,17 +241,17 @@ export class Lane {
     stream?.cancel();
   }
 
-  /** The stream is of no use any more. */
+  /** Abandons a broken stream. Queued operations are sent on a new one. */
   #fail(error: SeqError): void {
-    this.#giveUp(this.#options.guide.outcome(error));
-    if (this.#line.opCount > 0) this.#dueFlush();
+    this.#abandon(this.#options.handler.onFailure(error));
+    if (this.#queue.opCount > 0) this.#scheduleFlush();
   }
 
-  #giveUp(error: SeqError): void {
+  #abandon(error: SeqError): void {
     const stream = this.#stream;
     this.#stream = undefined;
     this.#isFull = false;
-    this.#unheardCount = 0;
+    this.#unansweredCount = 0;
     this.#replies.clear();
     const frames = [...this.#frames.values()];
     this.#frames.clear();
@@ -263,8 +259,8 @@ export class Lane {
     for (const frame of frames) frame.fail(error);
   }
 
-  /** One timer for all: it fires no later than the first deadline, and looks what is over. */
-  #watch(atMs: number): void {
+  /** Makes the stream's single timer fire no later than `atMs`. */
+  #armTimer(atMs: number): void {
     if (atMs >= this.#timerAtMs || this.#isClosed) return;
     this.#cancelTimer?.();
     this.#timerAtMs = atMs;
@@ -275,37 +271,37 @@ export class Lane {
   }
 
   #expire(nowMs: number): void {
-    this.#line.expire(nowMs);
+    this.#queue.expire(nowMs);
     const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + ATTEMPT_MAX_MS <= nowMs);
     if (stalled !== undefined) {
-      if (stalled.sentAtMs > this.#heardAtMs) this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
+      if (stalled.sentAtMs > this.#lastReplyAtMs) this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
       return this.#fail(new SeqError('TIMEOUT', `no answer within ${ATTEMPT_MAX_MS} ms`, { definite: false }));
     }
     for (const frame of this.#frames.values()) {
       if (frame.deadlineMs <= nowMs)
         frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the budget of the call', { definite: false }), ATTEMPT_MAX_MS);
-      this.#watch(frame.deadlineMs);
+      this.#armTimer(frame.deadlineMs);
     }
-    this.#watch(this.#line.deadlineMs);
+    this.#armTimer(this.#queue.deadlineMs);
   }
 }
 
-/** Operations that wait for their frame, in the order of asking. Bounded by the calls that a client may have in flight. */
-export class Line {
+/** A FIFO queue of operations that wait for a frame. Bounded by the client's limit on calls in flight. */
+class SendQueue {
   #waiting: Ops[] = [];
-  /** Those before it are gone. */
-  #first = 0;
-  /** Of the first one, how many operations are gone. */
-  #gone = 0;
+  /** The index of the head in `#waiting`. */
+  #head = 0;
+  /** How many operations of the head have been dequeued. */
+  #headOffset = 0;
   #opCount = 0;
 
   get opCount(): number {
     return this.#opCount;
   }
 
-  /** When the first one in line has waited long enough; Infinity: never. Those behind it came later. */
+  /** The deadline of the oldest entry, or Infinity if there is none. */
   get deadlineMs(): number {
-    return this.#waiting[this.#first]?.deadlineMs ?? Number.POSITIVE_INFINITY;
+    return this.#waiting[this.#head]?.deadlineMs ?? Number.POSITIVE_INFINITY;
   }
 
   push(ops: Ops): void {
@@ -313,69 +309,69 @@ export class Line {
     this.#opCount += ops.size;
   }
 
-  /** Hands on up to `opCountMax` operations, as [from, end) of their owner; what nobody waits for is left out. */
-  take(opCountMax: number, hand: (ops: Ops, from: number, end: number) => void): void {
+  /** Dequeues up to `opCountMax` operations as ranges [from, end), skipping those whose caller has stopped waiting. */
+  take(opCountMax: number, consume: (ops: Ops, from: number, end: number) => void): void {
     let left = opCountMax;
     while (left > 0) {
-      const ops = this.#waiting[this.#first];
+      const ops = this.#waiting[this.#head];
       if (ops === undefined) break;
-      const end = Math.min(ops.size, this.#gone + left);
-      this.#opCount -= end - this.#gone;
-      if (!ops.isOver) {
-        left -= end - this.#gone;
-        hand(ops, this.#gone, end);
+      const end = Math.min(ops.size, this.#headOffset + left);
+      this.#opCount -= end - this.#headOffset;
+      if (!ops.isDone) {
+        left -= end - this.#headOffset;
+        consume(ops, this.#headOffset, end);
       }
-      this.#gone = end;
+      this.#headOffset = end;
       if (end === ops.size) this.#shift();
     }
   }
 
-  /** Fails what `errorFor` has an error for; it was not sent. */
+  /** Removes and fails the operations for which `errorFor` returns an error. */
   drop(errorFor: (uidLow: number, uidHigh: number) => SeqError | undefined): void {
-    const line = this.#empty();
-    for (const { ops, from } of line) {
+    const entries = this.#removeAll();
+    for (const { ops, from } of entries) {
       const kept: number[] = [];
       for (let index = from; index < ops.size; index++) {
         const error = errorFor(ops.uidLow(index), ops.uidHigh(index));
         if (error === undefined) kept.push(index);
         else ops.failed(index, error);
       }
-      if (kept.length > 0) this.push(kept.length === ops.size ? ops : new Some(ops, kept));
+      if (kept.length > 0) this.push(kept.length === ops.size ? ops : new OpsSubset(ops, kept));
     }
   }
 
-  /** Fails those whose time is over; they were not sent. */
+  /** Removes and fails the operations whose deadline has passed. */
   expire(nowMs: number): void {
     while (this.deadlineMs <= nowMs) {
-      const ops = this.#waiting[this.#first];
-      const from = this.#gone;
+      const ops = this.#waiting[this.#head];
+      const from = this.#headOffset;
       if (ops === undefined) return;
       this.#opCount -= ops.size - from;
       this.#shift();
-      failFrom(ops, from, new SeqError('TIMEOUT', 'the call waited in line for all of its budget', { definite: true }));
+      failFrom(ops, from, new SeqError('TIMEOUT', 'the call timed out in the send queue', { definite: true }));
     }
   }
 
   fail(error: SeqError): void {
-    for (const { ops, from } of this.#empty()) failFrom(ops, from, error);
+    for (const { ops, from } of this.#removeAll()) failFrom(ops, from, error);
   }
 
-  #empty(): { readonly ops: Ops; readonly from: number }[] {
-    const line = this.#waiting.slice(this.#first).map((ops, at) => ({ ops, from: at === 0 ? this.#gone : 0 }));
+  #removeAll(): { readonly ops: Ops; readonly from: number }[] {
+    const entries = this.#waiting.slice(this.#head).map((ops, at) => ({ ops, from: at === 0 ? this.#headOffset : 0 }));
     this.#waiting = [];
-    this.#first = 0;
-    this.#gone = 0;
+    this.#head = 0;
+    this.#headOffset = 0;
     this.#opCount = 0;
-    return line;
+    return entries;
   }
 
   #shift(): void {
-    this.#gone = 0;
-    this.#first += 1;
-    // What is gone takes no more room than what waits.
-    if (this.#first * 2 < this.#waiting.length) return;
-    this.#waiting = this.#waiting.slice(this.#first);
-    this.#first = 0;
+    this.#headOffset = 0;
+    this.#head += 1;
+    // Compact the array once half of it has been dequeued.
+    if (this.#head * 2 < this.#waiting.length) return;
+    this.#waiting = this.#waiting.slice(this.#head);
+    this.#head = 0;
   }
 }
 
@@ -383,8 +379,8 @@ function failFrom(ops: Ops, from: number, error: SeqError): void {
   for (let index = from; index < ops.size; index++) ops.failed(index, error);
 }
 
-/** Some operations of others. */
-class Some implements Ops {
+/** A view of selected operations of another `Ops`. */
+class OpsSubset implements Ops {
   readonly #ops: Ops;
   readonly #indexes: readonly number[];
 
@@ -397,7 +393,11 @@ class Some implements Ops {
     return this.#indexes.length;
   }
 
-  get floor(): Halves | undefined {
+  get span(): Span | undefined {
+    return this.#ops.span;
+  }
+
+  get floor(): Uint64Parts | undefined {
     return this.#ops.floor;
   }
 
@@ -405,8 +405,8 @@ class Some implements Ops {
     return this.#ops.deadlineMs;
   }
 
-  get isOver(): boolean {
-    return this.#ops.isOver;
+  get isDone(): boolean {
+    return this.#ops.isDone;
   }
 
   uidLow(index: number): number {

@@ -10,23 +10,23 @@ import type { Message } from '../message.js';
 import type { AppendWork, SoftState } from '../ready.js';
 import type { ConfState, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term } from '../types.js';
 import { type Applied, PendingProposals, PendingReads } from './pending.js';
-import type { RaftEvent, RaftStorage, StateMachine, Transport } from './ports.js';
-import { Tally } from './stats.js';
+import type { RaftEvent, RaftStorage, StateMachine, RaftTransport } from './ports.js';
+import { DriverStats } from './stats.js';
 import { Ticker } from './ticker.js';
 import { ProposalSpans } from './tracing.js';
 import { Writer } from './writer.js';
 
 export { type Applied, COMMAND_BYTES_MAX } from './pending.js';
 
-/** Applied entries that stay in the log, so that a member that was away for a while needs no snapshot. */
+/** Applied entries kept in the log, so that a member needs no snapshot after a short outage. */
 const KEPT_ENTRIES = 10_000;
-/** For a member that answers and is slower than that the log is kept up to here; then a snapshot is cheaper. */
+/** Maximum entries kept for an active but slow follower. Beyond this a snapshot is cheaper. */
 const KEPT_FOR_SLOW_ENTRIES = 50_000;
-/** Compaction waits until it is worth a write. */
+/** The minimum number of entries that makes a compaction worth a write. */
 const COMPACTION_STEP = 1_000;
-/** How long news of the commit index alone waits for entries to travel with, in ms. */
-const COMMIT_NEWS_HOLD_MS = 2;
-/** A read that was passed on to a leader is given up after this many election timeouts. */
+/** How long a commit index update waits to be piggybacked on new entries. */
+const COMMIT_UPDATE_DELAY_MS = 2;
+/** A forwarded read expires after this many election timeouts. */
 const READ_TIMEOUT_ELECTIONS = 2;
 
 export interface DriverOptions<Result> {
@@ -39,46 +39,45 @@ export interface DriverOptions<Result> {
   /** Applied entries that stay in the log. Default 10,000. */
   readonly keptEntries?: number;
   readonly storage: RaftStorage;
-  readonly transport: Transport;
+  readonly transport: RaftTransport;
   readonly machine: StateMachine<Result>;
   readonly clock: Clock;
   readonly observe: Observer<RaftEvent>;
-  /** Hears the first storage error or broken invariant. The process must end: the driver does nothing more. */
+  /** Receives the first storage error or broken invariant. The driver has then stopped, and the process must exit. */
   readonly onFatal: (error: unknown) => void;
 }
 
 /**
- * Runs a RaftCore on a real machine; with its writer the only part of this folder that waits. Carries out each Ready in
- * one order: send what may go at once, persist, THEN send what promises, apply, answer. Everything that came in during
- * one turn of the event loop shares one Ready, one append and one write (group commit).
+ * Connects a RaftCore to a clock, a disk and a network. It handles each Ready in a fixed order: send the immediate
+ * messages, persist, THEN send votes and acknowledgements, apply, and answer callers. All input from one turn of the
+ * event loop shares one Ready, one append and one write (group commit).
  */
 export class RaftDriver<Result> {
   readonly core: RaftCore;
-  /** What it did and how long that took. */
-  readonly tally: Tally;
+  readonly stats: DriverStats;
   readonly #options: DriverOptions<Result>;
   readonly #writer: Writer;
   readonly #ticker: Ticker;
   readonly #proposals: PendingProposals<Result>;
   readonly #reads: PendingReads;
   readonly #spans = ProposalSpans.find();
-  /** The last entry that the state machine holds. */
+  /** The last entry applied to the state machine. */
   #applied: EntryId;
   #isPumpDue = false;
   #isStopped = false;
-  /** The term in which this leader has told that it is ready; 0: none. */
+  /** The last term in which this node emitted `leaderReady`, or 0. */
   #readyTerm: Term = 0;
-  #isStallTold = false;
-  /** By follower: the last append without entries, not sent yet. */
+  #isStallReported = false;
+  /** The latest delayed empty append for each follower. */
   readonly #held = new Map<NodeId, Message>();
   #cancelHold: () => void = () => undefined;
 
   constructor(options: DriverOptions<Result>) {
     this.#options = options;
     const { hardState, appliedIndex, confState, storage, machine, clock, observe } = options;
-    this.tally = new Tally({ heartbeatMs: options.raft.heartbeatTicks * options.tickMs });
-    this.#proposals = new PendingProposals({ clock, tally: this.tally });
-    this.#reads = new PendingReads({ random: options.raft.random, clock, tally: this.tally });
+    this.stats = new DriverStats({ heartbeatMs: options.raft.heartbeatTicks * options.tickMs });
+    this.#proposals = new PendingProposals({ clock, stats: this.stats });
+    this.#reads = new PendingReads({ random: options.raft.random, clock, stats: this.stats });
     this.core = new RaftCore({ ...options.raft, snapshot: () => this.snapshot() }, { hardState, log: storage, appliedIndex, confState });
     this.#applied = { index: appliedIndex, term: this.core.log.termAt(appliedIndex) ?? 0 };
     this.#writer = new Writer({
@@ -95,7 +94,7 @@ export class RaftDriver<Result> {
       core: this.core,
       tickMs: options.tickMs,
       clock,
-      isWatching: () => this.#writer.isWriting || this.#reads.isAsking,
+      hasTimeouts: () => this.#writer.isWriting || this.#reads.hasUnconfirmed,
       onLate: (lateMs) => observe({ type: 'lateTick', lateMs }),
       onTick: () => this.#tick(),
     });
@@ -106,31 +105,31 @@ export class RaftDriver<Result> {
     this.#schedule();
   }
 
-  /** Takes in a message of a peer. */
+  /** Processes a message from a peer. */
   receive(message: Message): void {
     if (this.#isStopped || message.to !== this.core.id) return;
-    // Read before it is believed: once the core has taken it, it is what this node will become.
+    // Validate a snapshot first. Once the core has accepted it, the node must install it.
     if (message.type === 'snapshot' && this.#options.machine.parseSnapshot(message.snapshot.data) === undefined)
       return this.#options.observe({ type: 'snapshotUnreadable', from: message.from, index: message.snapshot.index });
-    if (message.type === 'heartbeatReply') this.tally.beatAnswered(message.from, this.#options.clock.nowMs());
+    if (message.type === 'heartbeatReply') this.stats.heartbeatAnswered(message.from, this.#options.clock.nowMs());
     if (message.type === 'appendReply') this.#spans?.answered(message);
     this.#guard(() => this.core.step(message));
     this.#schedule();
   }
 
   /**
-   * Resolves with what applying the command answered. Rejects with NOT_LEADER, RESOURCE_EXHAUSTED or a definite
-   * UNAVAILABLE (it is certainly not in the log), or with UNAVAILABLE (unknown: leadership was lost first, and the entry
-   * may stay or go).
+   * Resolves with the result of applying the command. Rejects with NOT_LEADER, RESOURCE_EXHAUSTED or a definite
+   * UNAVAILABLE if the command is certainly not in the log. Rejects with an indefinite UNAVAILABLE if leadership was
+   * lost while the entry could still commit.
    */
   propose(data: Uint8Array): Promise<Applied<Result>> {
     if (this.#isStopped) return Promise.reject(stopping());
     this.#schedule();
     const add = (): Promise<Applied<Result>> => this.#proposals.add('normal', data);
-    return this.#spans === undefined ? add() : this.#spans.follow(data, add);
+    return this.#spans === undefined ? add() : this.#spans.trace(data, add);
   }
 
-  /** As `propose`, for the members; UNAVAILABLE, definite, while another change is under way. */
+  /** Proposes a membership change. Fails like `propose`, and with a definite UNAVAILABLE during another change. */
   changeMembers(change: ConfChange): Promise<Applied<Result>> {
     if (this.#isStopped) return Promise.reject(stopping());
     this.#schedule();
@@ -138,36 +137,41 @@ export class RaftDriver<Result> {
   }
 
   /**
-   * Resolves, after a quorum confirmed this leader in a round that began after this call, once everything that was
-   * committed at the call is applied here. Rejects with NOT_LEADER: nothing was read.
+   * Resolves once a quorum has confirmed this leader in a round started after the call, and all entries committed
+   * before the call are applied here. Rejects with NOT_LEADER otherwise.
    */
   confirmLeadership(): Promise<Index> {
     return this.#read({ mustLead: true });
   }
 
-  /** As `confirmLeadership`, on any node: whoever leads is asked. */
+  /** Works like `confirmLeadership`, except that a follower forwards the request to its leader. */
   readIndex(): Promise<Index> {
     return this.#read({ mustLead: false });
   }
 
-  /** Hands leadership to `to`, if that works within an election timeout. */
+  /** Tries for one election timeout to transfer leadership to `to`. */
   transferLeader(to: NodeId): void {
     this.#guard(() => this.core.transferLeader(to));
     this.#schedule();
   }
 
-  /** Messages to this peer were lost. */
+  /** Reports that messages to this peer were lost. */
   reportUnreachable(id: NodeId): void {
     if (this.#isStopped) return;
     this.#guard(() => this.core.reportUnreachable(id));
     this.#schedule();
   }
 
-  /** The snapshot that was sent to this peer is there, or will not come. */
-  reportSnapshot(id: NodeId, isThere: boolean): void {
+  /** Reports whether the snapshot sent to this peer was delivered. */
+  reportSnapshot(id: NodeId, isDelivered: boolean): void {
     if (this.#isStopped) return;
-    this.#guard(() => this.core.reportSnapshot(id, isThere));
+    this.#guard(() => this.core.reportSnapshot(id, isDelivered));
     this.#schedule();
+  }
+
+  /** Takes a snapshot of the state machine and the matching configuration. */
+  snapshot(): Snapshot {
+    return { ...this.#applied, confState: this.core.confState, data: this.#options.machine.snapshot() };
   }
 
   /** This node leads, and has applied an entry of its own term. */
@@ -175,12 +179,12 @@ export class RaftDriver<Result> {
     return this.core.role === 'leader' && this.#readyTerm === this.core.term;
   }
 
-  /** Proposals of this node without a fate. */
+  /** The number of local proposals whose outcome is still open. */
   get pendingCount(): number {
     return this.#proposals.count;
   }
 
-  /** `readRounds`: reads of all nodes for which this leader asks a quorum. */
+  /** Counts the work in progress. `readRounds` includes the reads that followers forwarded to this leader. */
   get underWay(): UnderWay {
     return {
       proposals: this.pendingCount,
@@ -191,7 +195,7 @@ export class RaftDriver<Result> {
     };
   }
 
-  /** Takes nothing more in; resolves when the write under way is on disk. */
+  /** Stops accepting input, and resolves when the write in progress is on disk. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#ticker.stop();
@@ -219,12 +223,15 @@ export class RaftDriver<Result> {
     if (this.core.hasReady || this.#writer.isDue) this.#schedule();
   }
 
-  /** Heartbeats need no disk, so a leader whose disk hangs would hold the group for ever (raft.md hazard 11): it hands over, or gives up. */
+  /**
+   * Makes a leader with a stalled disk transfer leadership or step down. Heartbeats need no disk, so it would otherwise
+   * block the group forever (Raft hazard 11).
+   */
   #watchDisk(): void {
     const electionMs = this.core.options.electionTicks * this.#options.tickMs;
     const forMs = this.#writer.stalledMs;
     if (forMs < electionMs) {
-      this.#isStallTold = false;
+      this.#isStallReported = false;
       return;
     }
     const isLeader = this.core.role === 'leader';
@@ -233,11 +240,11 @@ export class RaftDriver<Result> {
       if (successor === undefined || forMs >= 2 * electionMs) this.core.stepDown();
       else this.core.transferLeader(successor);
     }
-    if (!this.#isStallTold) this.#options.observe({ type: 'diskStalled', forMs, isLeader });
-    this.#isStallTold = true;
+    if (!this.#isStallReported) this.#options.observe({ type: 'diskStalled', forMs, isLeader });
+    this.#isStallReported = true;
   }
 
-  /** What every living member holds, and what this node's disk holds as state, is not needed as log; some stays for who is away. */
+  /** Compacts entries that are in the saved state and on all active members, but keeps a tail for absent members. */
   #compact(): void {
     const saved = this.#writer.savedAppliedIndex;
     const kept = this.#options.keptEntries ?? KEPT_ENTRIES;
@@ -261,7 +268,7 @@ export class RaftDriver<Result> {
 
   #pump(): void {
     this.#proposals.propose(this.core);
-    this.#reads.ask(this.core, this.#ticker.count);
+    this.#reads.request(this.core, this.#ticker.count);
     while (this.core.hasReady) {
       const ready = this.core.takeReady();
       if (ready.softState !== undefined) this.#onSoftState(ready.softState);
@@ -277,22 +284,22 @@ export class RaftDriver<Result> {
 
   #send(message: Message): void {
     if (message.type === 'append' && message.entries.length === 0) return this.#hold(message);
-    // What it says of the commit index it says too.
+    // This append carries the commit index too, so the delayed one is redundant.
     if (message.type === 'append') this.#held.delete(message.to);
     if (message.type === 'append') this.#spans?.sent(message);
-    if (message.type === 'heartbeat') this.tally.beatSent(message.to, this.#options.clock.nowMs());
+    if (message.type === 'heartbeat') this.stats.heartbeatSent(message.to, this.#options.clock.nowMs());
     this.#options.transport.send(message);
   }
 
   /**
-   * An append without entries tells a follower how far the log is committed; nobody waits for that. So it waits a moment
-   * itself: whoever waits for the commit is answered first, and under load the next entries make it needless.
+   * Briefly delays an empty append, which only updates a follower's commit index and has no waiting caller. Callers are
+   * answered first, and under load the next entries make the append unnecessary.
    */
   #hold(message: Message): void {
     const isFirst = this.#held.size === 0;
     this.#held.set(message.to, message);
     if (!isFirst) return;
-    this.#cancelHold = this.#options.clock.after(COMMIT_NEWS_HOLD_MS, () => {
+    this.#cancelHold = this.#options.clock.after(COMMIT_UPDATE_DELAY_MS, () => {
       const held = [...this.#held.values()];
       this.#held.clear();
       this.#guard(() => {
@@ -302,7 +309,7 @@ export class RaftDriver<Result> {
   }
 
   #onSoftState({ role, leaderId }: SoftState): void {
-    this.tally.beatsOver();
+    this.stats.forgetUnanswered();
     this.#reads.rejectAll();
     if (role !== 'leader')
       this.#proposals.rejectWaiting(
@@ -316,12 +323,12 @@ export class RaftDriver<Result> {
     const startMs = clock.nowMs();
     for (const entry of entries) this.#apply(entry);
     this.core.applied(entries);
-    this.tally.applies.add(clock.nowMs() - startMs);
+    this.stats.applies.add(clock.nowMs() - startMs);
   }
 
   #apply(entry: Entry): void {
     const { index, term } = entry;
-    // Before the members change: a snapshot that is sent in that very step is of this entry.
+    // Set this BEFORE executing. A membership change may send a snapshot, which must carry this entry's index.
     this.#applied = { index, term };
     this.#proposals.applied(entry, this.#execute(entry));
     this.#writer.applied({ index, confState: this.core.confState }, { isUrgent: entry.type === 'confChange' });
@@ -338,8 +345,8 @@ export class RaftDriver<Result> {
     const change = decodeConfChange(entry.data);
     assert(change !== undefined, 'a membership change that was committed can be read');
     const { result, isAccepted } = machine.applyConfChange(entry, change);
-    // A refused change still ends what it ended in the log: one without members changes nothing.
-    // Leaving a joint configuration only ends what was accepted before: nobody can refuse it.
+    // Raft applies a rejected change as a no-op. Leaving a joint configuration cannot be rejected, because it only
+    // completes a change that was already accepted.
     const accepted =
       isAccepted || leavesJoint(change) ? change : { ...change, transition: 'auto' as const, steps: [{ type: 'update' as const, nodeId: 0 }] };
     const confState = this.core.applyConfChange(accepted);
@@ -347,12 +354,7 @@ export class RaftDriver<Result> {
     return { value: result };
   }
 
-  /** The state machine as it is now, with the members that go with it. */
-  snapshot(): Snapshot {
-    return { ...this.#applied, confState: this.core.confState, data: this.#options.machine.snapshot() };
-  }
-
-  /** On disk: now the promises may be spoken. */
+  /** Sends the votes and acknowledgements that were waiting for this write. */
   #onWritten(works: readonly AppendWork[]): void {
     if (this.#isStopped) return;
     this.#guard(() => {
@@ -371,13 +373,13 @@ export class RaftDriver<Result> {
   #restore({ index, term, data }: Snapshot): void {
     const { machine, observe } = this.#options;
     const state = machine.parseSnapshot(data);
-    assert(state !== undefined, 'a snapshot was read once before it was taken');
+    assert(state !== undefined, 'a snapshot is validated before it is accepted');
     machine.restore(state);
     this.#applied = { index, term };
     observe({ type: 'snapshotInstalled', index, term });
   }
 
-  /** A broken invariant must not be answered with more work. */
+  /** Brings the ticks up to date and calls `work`. Any exception is fatal, because an invariant may be broken. */
   #guard(work: () => void): void {
     try {
       this.#ticker.catchUp();

@@ -3,13 +3,13 @@ import type { LogReader } from '../log.js';
 import type { Message } from '../message.js';
 import type { ConfState, Entry, HardState, Index, NodeId, Role, Term } from '../types.js';
 
-/** One key of the state machine's durable form; undefined deletes it. */
+/** A write to one key of the persisted state. An `undefined` value deletes the key. */
 export interface StateWrite {
   readonly key: string;
   readonly value: Uint8Array | undefined;
 }
 
-/** The state machine as of `index`, riding along (DESIGN 3.6). */
+/** The writes that bring the persisted state up to `index`. They are piggybacked on a log write. */
 export interface AppliedWrites {
   readonly index: Index;
   /** The members as of `index`. */
@@ -17,17 +17,17 @@ export interface AppliedWrites {
   readonly writes: readonly StateWrite[];
 }
 
-/** Everything of one write: on disk together or not at all. */
+/** The contents of one atomic write. */
 export interface StorageBatch {
-  /** In order, contiguous; the first may lie inside the log and then replaces everything from there on. */
+  /** Contiguous entries. If the first index is already in the log, they replace the log from that index on. */
   readonly entries: readonly Entry[];
   readonly hardState: HardState | undefined;
   readonly applied: AppliedWrites | undefined;
-  /** The log up to here, inclusive, is no longer needed; at most what was applied on disk BEFORE this batch. What goes may be less. */
+  /** The storage may drop entries up to and including this index, which was saved as applied BEFORE this batch. */
   readonly compactTo: Index | undefined;
 }
 
-/** A snapshot that takes the place of everything: log, state and members become exactly this, in one atomic write. */
+/** A snapshot that replaces the log, the state and the configuration in one atomic write. */
 export interface InstallBatch {
   readonly index: Index;
   readonly term: Term;
@@ -39,46 +39,46 @@ export interface InstallBatch {
 }
 
 /**
- * The disk. One write at a time, in order. Both resolve when everything is on disk for good (synced) and the
- * reader shows it. Any rejection ends the process: after a failed write nobody knows what a disk holds.
+ * Durable storage, written by one call at a time. Both methods resolve when the data is synced and visible to readers.
+ * Any rejection is fatal, because the contents of a disk are unknown after a failed write.
  */
 export interface RaftStorage extends LogReader {
   write(batch: StorageBatch): Promise<void>;
   install(batch: InstallBatch): Promise<void>;
 }
 
-/** The network: best effort, never waits, drops what it cannot carry and says so through `RaftDriver.reportUnreachable`. */
-export interface Transport {
-  /** A message of type `snapshot` goes a way of its own and ends in `RaftDriver.reportSnapshot`. */
+/** A best-effort network that never blocks. It reports dropped messages through `RaftDriver.reportUnreachable`. */
+export interface RaftTransport {
+  /** A `snapshot` message is transferred separately, and its outcome goes to `RaftDriver.reportSnapshot`. */
   send(message: Message): void;
 }
 
-/** What the log is for. Must be deterministic: every replica applies the same entries and must agree. */
+/** The replicated state machine. It must be deterministic, so that all replicas agree. */
 export interface StateMachine<Result> {
-  /** Applies one committed command, in log order, at once. */
+  /** Applies one committed command synchronously, in log order. */
   apply(entry: Entry): Result;
-  /** Applies what a membership change says to the state machine. False: it refuses, and Raft's members stay as they are. */
+  /** Applies a membership change. If `isAccepted` is false, Raft keeps its current configuration. */
   applyConfChange(entry: Entry, change: ConfChange): { readonly result: Result; readonly isAccepted: boolean };
-  /** The writes of everything applied since it was last asked. */
+  /** Returns the writes of all entries applied since the last call. */
   takeWrites(): readonly StateWrite[];
-  /** The whole state as of what was last applied. */
+  /** Serializes the whole state as of the last applied entry. */
   snapshot(): Uint8Array;
-  /** Undefined when these bytes are not a snapshot. Changes nothing. */
+  /** Parses a snapshot without changing the state. Returns `undefined` if it is malformed. */
   parseSnapshot(data: Uint8Array): ReadonlyMap<string, Uint8Array> | undefined;
-  /** The state becomes exactly this; writes not yet taken are forgotten. */
+  /** Replaces the state and discards the writes not yet taken. */
   restore(state: ReadonlyMap<string, Uint8Array>): void;
 }
 
 export type RaftEvent =
   | { readonly type: 'roleChanged'; readonly role: Role; readonly term: Term; readonly leaderId: NodeId | undefined }
-  /** The leader has applied an entry of its own term: it may answer reads and plan. */
+  /** The leader has applied an entry of its own term, so it may serve reads and plan. */
   | { readonly type: 'leaderReady'; readonly term: Term }
   | { readonly type: 'confChanged'; readonly index: Index; readonly confState: ConfState }
-  /** A snapshot took the place of this node's log and state. */
+  /** A snapshot replaced this node's log and state. */
   | { readonly type: 'snapshotInstalled'; readonly index: Index; readonly term: Term }
-  /** What a peer sent as a snapshot cannot be read: not taken. */
+  /** A peer sent a malformed snapshot, which was dropped. */
   | { readonly type: 'snapshotUnreadable'; readonly from: NodeId; readonly index: Index }
   | { readonly type: 'written'; readonly entryCount: number; readonly tookMs: number }
-  /** The oldest write under way is older than an election timeout; a leader hands over. */
+  /** A write has taken longer than an election timeout. A leader then gives up its leadership. */
   | { readonly type: 'diskStalled'; readonly forMs: number; readonly isLeader: boolean }
   | { readonly type: 'lateTick'; readonly lateMs: number };

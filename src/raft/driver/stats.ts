@@ -1,67 +1,67 @@
 import { DurationCounts } from '../../base/histogram.js';
 import type { NodeId } from '../types.js';
 
-/** What a leader's heartbeats to one member came to. */
-export interface Beats {
-  /** From a heartbeat to the answer. After a lost one it is longer than the way: until the answer to the next. */
+/** Statistics of the leader's heartbeats to one member. */
+export interface HeartbeatStats {
+  /** Time from a heartbeat to the next reply. A lost heartbeat therefore inflates the sample. */
   readonly roundTrips: DurationCounts;
-  /** Heartbeats that were due while the one before was not answered. */
+  /** Heartbeats that became due while the previous one was unanswered. */
   missedCount: number;
-  /** When the first one without an answer was sent. */
+  /** When the oldest unanswered heartbeat was sent. */
   sinceMs: number | undefined;
-  /** When the last one of those was counted. */
+  /** When an unanswered heartbeat was last counted. */
   countedMs: number;
 }
 
-/** What one node of a group counts of its own work since it started: plain numbers, read when somebody asks for them. */
-export class Tally {
-  /** From a proposal at this node until it was committed and applied here. */
+/** Counters and latencies of one driver since startup. Metrics read them on demand. */
+export class DriverStats {
+  /** Time from a local proposal until it is applied here. */
   readonly commits = new DurationCounts();
-  /** What was committed together, applied in one go. */
+  /** Time to apply one batch of committed entries. */
   readonly applies = new DurationCounts();
-  /** From the question for a confirmed index until it was answered and applied: one for all that asked in one turn. */
+  /** Time from requesting a read index until it is applied. All reads of one turn share one sample. */
   readonly reads = new DurationCounts();
   committedCount = 0;
-  /** Proposals that were refused, or whose fate nobody knows. */
+  /** Proposals that were rejected or whose outcome is unknown. */
   failedCount = 0;
-  readonly #beats = new Map<NodeId, Beats>();
+  readonly #heartbeats = new Map<NodeId, HeartbeatStats>();
   readonly #heartbeatMs: number;
 
   constructor(options: { readonly heartbeatMs: number }) {
     this.#heartbeatMs = options.heartbeatMs;
   }
 
-  /** Undefined: this node never sent it a heartbeat. */
-  beatsOf(peer: NodeId): Beats | undefined {
-    return this.#beats.get(peer);
+  /** Returns `undefined` if this node never sent the peer a heartbeat. */
+  heartbeatsOf(peer: NodeId): HeartbeatStats | undefined {
+    return this.#heartbeats.get(peer);
   }
 
-  beatSent(peer: NodeId, nowMs: number): void {
-    let beats = this.#beats.get(peer);
-    if (beats === undefined) {
-      beats = { roundTrips: new DurationCounts(), missedCount: 0, sinceMs: undefined, countedMs: 0 };
-      this.#beats.set(peer, beats);
+  heartbeatSent(peer: NodeId, nowMs: number): void {
+    let stats = this.#heartbeats.get(peer);
+    if (stats === undefined) {
+      stats = { roundTrips: new DurationCounts(), missedCount: 0, sinceMs: undefined, countedMs: 0 };
+      this.#heartbeats.set(peer, stats);
     }
-    if (beats.sinceMs === undefined) {
-      beats.sinceMs = nowMs;
-      beats.countedMs = nowMs;
+    if (stats.sinceMs === undefined) {
+      stats.sinceMs = nowMs;
+      stats.countedMs = nowMs;
       return;
     }
-    // Reads send heartbeats out of turn: one that follows at once says nothing of the one before.
-    if (nowMs - beats.countedMs < this.#heartbeatMs) return;
-    beats.missedCount += 1;
-    beats.countedMs = nowMs;
+    // Reads trigger extra heartbeats, so count a miss only after a full heartbeat interval.
+    if (nowMs - stats.countedMs < this.#heartbeatMs) return;
+    stats.missedCount += 1;
+    stats.countedMs = nowMs;
   }
 
-  beatAnswered(peer: NodeId, nowMs: number): void {
-    const beats = this.#beats.get(peer);
-    if (beats?.sinceMs === undefined) return;
-    beats.roundTrips.add(nowMs - beats.sinceMs);
-    beats.sinceMs = undefined;
+  heartbeatAnswered(peer: NodeId, nowMs: number): void {
+    const stats = this.#heartbeats.get(peer);
+    if (stats?.sinceMs === undefined) return;
+    stats.roundTrips.add(nowMs - stats.sinceMs);
+    stats.sinceMs = undefined;
   }
 
-  /** The node has another role: what was not answered will not be. */
-  beatsOver(): void {
-    for (const beats of this.#beats.values()) beats.sinceMs = undefined;
+  /** Stops waiting for heartbeat replies after a role change. */
+  forgetUnanswered(): void {
+    for (const stats of this.#heartbeats.values()) stats.sinceMs = undefined;
   }
 }

@@ -5,24 +5,24 @@ export interface TickerOptions {
   readonly core: RaftCore;
   readonly tickMs: number;
   readonly clock: Clock;
-  /** Somebody looks at something with every tick, or nearly so: then no more than a heartbeat is slept through. */
-  readonly isWatching: () => boolean;
-  /** The timer came more than a tick too late: this process was paused, or busy. */
+  /** Whether the driver is checking a timeout on each tick. If so, the ticker sleeps for at most one heartbeat. */
+  readonly hasTimeouts: () => boolean;
+  /** Called when the timer fired more than one tick late, because the process was paused or busy. */
   readonly onLate: (lateMs: number) => void;
   /** Calls core.tick(). */
   readonly onTick: () => void;
 }
 
 /**
- * Time for a RaftCore, as if it ticked every `tickMs`. Most ticks do nothing but count, and a process that wakes up for each pays more for that than for
- * all else that it does while nobody calls. So those are slept through, and counted before the core takes anything in.
+ * Drives a RaftCore as if it ticked every `tickMs`. Most ticks only advance counters, and waking up for each would be
+ * the main cost of an idle process. The ticker sleeps through those ticks and adds them before the core receives input.
  */
 export class Ticker {
   readonly #options: TickerOptions;
   #count = 0;
-  /** Up to here time has become ticks. */
+  /** The time up to which ticks have been counted. */
   #countedMs = 0;
-  /** When the timer is due; undefined: there is none. */
+  /** When the timer is due, or `undefined` if it is not armed. */
   #dueMs: number | undefined;
   #cancel: () => void = () => undefined;
   #isRunning = false;
@@ -47,27 +47,27 @@ export class Ticker {
     this.#cancel();
   }
 
-  /** To be called BEFORE the core takes anything in: what it counts from there on has not passed yet. */
+  /** Adds the skipped ticks. Call this BEFORE giving the core input, or they would count against a fresh timeout. */
   catchUp(): void {
     const { core, tickMs, clock } = this.#options;
     if (this.#dueMs === undefined) return;
     const nowMs = clock.nowMs();
-    // The last one is the timer's own.
+    // Leave the last tick to the timer.
     const sleptTicks = Math.min(Math.floor((nowMs - this.#countedMs) / tickMs), Math.round((this.#dueMs - this.#countedMs) / tickMs) - 1);
     if (sleptTicks <= 0) return;
     const isLate = nowMs - this.#dueMs > tickMs;
-    // Whoever was paused could not hear its leader, which gets the time of another heartbeat (raft.md hazard 10).
-    const sparedTicks = isLate && core.role !== 'leader' ? core.options.heartbeatTicks : 0;
-    const ticks = Math.max(0, Math.min(sleptTicks, core.idleTicks - sparedTicks));
+    // A paused follower could not receive heartbeats, so it waits one more heartbeat interval (Raft hazard 10).
+    const graceTicks = isLate && core.role !== 'leader' ? core.options.heartbeatTicks : 0;
+    const ticks = Math.max(0, Math.min(sleptTicks, core.idleTicks - graceTicks));
     this.#countedMs += sleptTicks * tickMs;
     this.#count += ticks;
     core.idle(ticks);
   }
 
-  /** To be called after the core took something in: it may have something to do sooner now. What is due later now is found out by the timer. */
+  /** Moves the timer earlier if needed. Call this after giving the core input. A timer that fires early re-arms. */
   arm(): void {
-    const { core, tickMs, clock, isWatching } = this.#options;
-    const ticks = isWatching() ? Math.min(core.idleTicks + 1, core.options.heartbeatTicks) : core.idleTicks + 1;
+    const { core, tickMs, clock, hasTimeouts } = this.#options;
+    const ticks = hasTimeouts() ? Math.min(core.idleTicks + 1, core.options.heartbeatTicks) : core.idleTicks + 1;
     const dueMs = this.#countedMs + ticks * tickMs;
     if (!this.#isRunning || (this.#dueMs !== undefined && this.#dueMs <= dueMs)) return;
     this.#cancel();
@@ -79,8 +79,9 @@ export class Ticker {
     const { core, tickMs, clock, onLate } = this.#options;
     const lateMs = clock.nowMs() - dueMs;
     if (lateMs <= tickMs && core.role === 'leader') return this.#tick();
-    // After a blocked loop timers run before the heartbeats that wait in the sockets: read those first, and make up for nothing, or a pause
-    // looks like a dead leader. Whoever sleeps does not know of a pause that ended when its timer was due.
+    // After a blocked event loop, timers fire before the sockets are read. Read waiting heartbeats first and skip the
+    // missed ticks, or a pause would look like a dead leader. A follower always defers, because it cannot detect a
+    // pause that ended just as its timer was due.
     if (lateMs > tickMs) onLate(lateMs);
     clock.defer(() => this.#tick());
   }

@@ -2,54 +2,54 @@ import { type Span, Tracing } from '../../base/tracing.js';
 import type { MessageOf } from '../message.js';
 import type { Index, NodeId, Term } from '../types.js';
 
-/** Appends to one follower whose answer is waited for; the oldest is given up for another. */
+/** Maximum open append spans per follower. Above it, the oldest span fails. */
 const APPENDS_MAX = 64;
 
-/** An append with a traced proposal in it, on its way. */
-interface Sent {
+/** An in-flight append that contains a traced proposal. */
+interface TracedAppend {
   readonly term: Term;
-  /** Of the first traced proposal in it. */
+  /** The index of the first traced proposal in the append. */
   readonly index: Index;
   readonly span: Span;
 }
 
 /**
- * Spans of proposals that belong to a sampled trace, and of the writes that make them durable: its own, and those of the followers as the
- * leader sees them, from the append to the answer, which a follower gives once it has synced. So what goes to peers carries no context.
+ * Records spans for sampled proposals and for the writes that make them durable. The leader measures a follower's write
+ * from the append to the reply, which follows the sync. Peer messages therefore need no trace context.
  */
 export class ProposalSpans {
   readonly #tracing: Tracing;
-  /** The first proposal that no write has taken along yet. */
+  /** The span of the first proposal that is not yet part of a write. */
   #waiting: Span | undefined;
-  /** By command, of the proposals under way. */
+  /** The spans of pending proposals, by command. */
   readonly #proposed = new Map<Uint8Array, Span>();
-  /** By follower, in the order they were sent. */
-  readonly #sent = new Map<NodeId, Sent[]>();
+  /** The traced appends to each follower, oldest first. */
+  readonly #sent = new Map<NodeId, TracedAppend[]>();
 
   private constructor(tracing: Tracing) {
     this.#tracing = tracing;
   }
 
-  /** Undefined: nobody wants spans. */
+  /** Returns `undefined` if tracing is disabled. */
   static find(): ProposalSpans | undefined {
     const tracing = Tracing.find();
     return tracing && new ProposalSpans(tracing);
   }
 
-  /** From the proposal of this command to its result. */
-  follow<Value>(command: Uint8Array, propose: () => Promise<Value>): Promise<Value> {
+  /** Traces a command from its proposal to its result. */
+  trace<Value>(command: Uint8Array, propose: () => Promise<Value>): Promise<Value> {
     const span = this.#tracing.child('raft.propose');
     if (span === undefined) return propose();
     this.#waiting ??= span;
     this.#proposed.set(command, span);
     return this.#tracing.during(span, propose).finally(() => {
       this.#proposed.delete(command);
-      // Refused before any write.
+      // The proposal may have been rejected before any write.
       if (this.#waiting === span) this.#waiting = undefined;
     });
   }
 
-  /** One synced write: for all that was proposed before it, in the name of the first. */
+  /** Traces a synced write as a child of the first traced proposal in it. */
   write(entryCount: number, write: () => Promise<void>): Promise<void> {
     const parent = this.#waiting;
     this.#waiting = undefined;
@@ -57,7 +57,7 @@ export class ProposalSpans {
     return this.#tracing.during(this.#tracing.start('store.fsync', parent, { attributes: { 'seqsvr.entries': entryCount } }), write);
   }
 
-  /** An append goes to a follower: for all that is in it, in the name of the first. */
+  /** Traces an append as a child of the first traced proposal in it. */
   sent({ to, term, entries }: MessageOf<'append'>): void {
     if (this.#proposed.size === 0) return;
     const traced = entries.find(({ data }) => this.#proposed.has(data));
@@ -71,7 +71,7 @@ export class ProposalSpans {
     if (sent.length > APPENDS_MAX) sent.shift()?.span.fail('UNAVAILABLE');
   }
 
-  /** A follower has on its disk what it acknowledges. What was sent in a former term is answered by nobody. */
+  /** Ends the spans of acknowledged appends. Spans from another term fail, because no reply will arrive. */
   answered({ from, term, index, rejected }: MessageOf<'appendReply'>): void {
     const sent = this.#sent.get(from);
     for (let first = sent?.[0]; first !== undefined; first = sent?.[0]) {

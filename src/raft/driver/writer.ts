@@ -6,7 +6,7 @@ import type { ConfState, Entry, HardState, Index } from '../types.js';
 import type { InstallBatch, RaftEvent, RaftStorage, StateMachine, StorageBatch } from './ports.js';
 import type { ProposalSpans } from './tracing.js';
 
-/** Applied entries whose state writes wait for an append to ride on; beyond it they are written alone. */
+/** When this many applied entries are unsaved, the state is written without waiting for an append. */
 const UNSAVED_APPLIES_MAX = 1_000;
 
 interface WriterOptions {
@@ -15,35 +15,35 @@ interface WriterOptions {
   readonly clock: Clock;
   readonly observe: Observer<RaftEvent>;
   readonly appliedIndex: Index;
-  /** Undefined: nobody wants spans. */
+  /** `undefined` if tracing is disabled. */
   readonly spans?: ProposalSpans | undefined;
-  /** Everything in these works is on disk. Called in the order of the pushes; a work with a snapshot comes alone. */
+  /** Called in push order once `works` are on disk. An item with a snapshot is always reported alone. */
   readonly onWritten: (works: readonly AppendWork[]) => void;
   readonly onFatal: (error: unknown) => void;
 }
 
-/** What is applied in memory. */
+/** How far the in-memory state machine has applied the log. */
 interface Applied {
   readonly index: Index;
   readonly confState: ConfState;
 }
 
 /**
- * The one ordered writer: at most one write is under way, and all work that came meanwhile makes the next one (group
- * commit). What was applied rides along with its applied index; alone it is not worth a sync, for the log can repeat it.
+ * Serializes all disk writes. Work that arrives during one write is merged into the next (group commit). The applied
+ * state is piggybacked on other writes. It needs no sync of its own, because the log can be replayed.
  */
 export class Writer {
   readonly #options: WriterOptions;
   #queue: AppendWork[] = [];
-  /** A hard state with nothing but a new commit index, newer than any in the queue: rides on the next write. */
+  /** A hard state that only advances the commit index. It is newer than any queued one and joins the next write. */
   #lazyHardState: HardState | undefined;
   #applied: Applied | undefined;
   #savedAppliedIndex: Index;
-  /** What is applied must not wait for an append. */
+  /** The applied state must be saved without waiting for an append. */
   #isUrgent = false;
   #compactTo: Index | undefined;
   #isWriting = false;
-  /** When the write under way began. */
+  /** When the write in progress started. */
   #sinceMs: number | undefined;
   #isStopping = false;
   #isHalted = false;
@@ -64,20 +64,20 @@ export class Writer {
   }
 
   /**
-   * `isUrgent`: it goes to the disk now. Who restarts counts its votes among the members that it has on disk, so that a change of them
-   * must not wait until something else is written: the members that it ended may be gone by then.
+   * Records the applied index. `isUrgent` forces a write, which a membership change needs. A restarted node counts
+   * votes by the configuration on its disk, and the removed members may be gone by then.
    */
   applied(applied: Applied, { isUrgent = false } = {}): void {
     this.#applied = applied;
     this.#isUrgent ||= isUrgent;
   }
 
-  /** The log up to `index` is no longer needed; it goes with the next write. At most `savedAppliedIndex`. */
+  /** Makes the next write compact the log up to `index`, which must be at most `savedAppliedIndex`. */
   compact(index: Index): void {
     this.#compactTo = index;
   }
 
-  /** What the disk holds of what was applied. */
+  /** The applied index of the state on disk. */
   get savedAppliedIndex(): Index {
     return this.#savedAppliedIndex;
   }
@@ -86,23 +86,23 @@ export class Writer {
     return this.#isWriting;
   }
 
-  /** How long the write under way has taken so far, in ms; 0: none is. */
+  /** The age of the write in progress, or 0 if there is none. */
   get stalledMs(): number {
     return this.#sinceMs === undefined ? 0 : this.#options.clock.nowMs() - this.#sinceMs;
   }
 
-  /** Starts a write if there is reason for one and none is under way. */
+  /** Starts a write if one is due and none is in progress. */
   kick(): void {
-    if (this.isDue && !this.#isWriting && !this.#isStopping) void this.#run();
+    if (this.isDue && !this.#isWriting && !this.#isStopping) void this.#writeLoop();
   }
 
-  /** Something is broken: no write begins after this, not even the last one of `stop`. */
+  /** Prevents all further writes after a fatal error, including the final write of `stop`. */
   halt(): void {
     this.#isStopping = true;
     this.#isHalted = true;
   }
 
-  /** Finishes the write under way, then saves what is applied; resolves when the disk is quiet. */
+  /** Waits for the write in progress, then saves the applied state. */
   async stop(): Promise<void> {
     this.#isStopping = true;
     if (this.#isWriting) await new Promise<void>((resolve) => (this.#onIdle = resolve));
@@ -115,7 +115,7 @@ export class Writer {
     return this.#queue.length > 0 || this.#mustSave;
   }
 
-  /** What is applied goes to the disk, whether or not there is anything to append. */
+  /** Whether the applied state must be saved even if there is nothing to append. */
   get #mustSave(): boolean {
     return this.#unsavedApplies >= UNSAVED_APPLIES_MAX || this.#isUrgent || this.#compactTo !== undefined;
   }
@@ -124,20 +124,20 @@ export class Writer {
     return this.#applied === undefined ? 0 : this.#applied.index - this.#savedAppliedIndex;
   }
 
-  async #run(): Promise<void> {
+  async #writeLoop(): Promise<void> {
     this.#isWriting = true;
     try {
       while (this.isDue) {
         const works = this.#takeWorks();
         if (works[0]?.snapshot !== undefined) await this.#install(works[0], works[0].snapshot);
         else if (this.#needsDisk(works)) await this.#write(this.#batchOf(works));
-        // Nothing is under way here, so all that these replies speak of is on disk already.
+        // No write is in progress, so everything that these replies acknowledge is already on disk.
         else this.#lazyHardState ??= works.findLast((work) => work.hardState !== undefined)?.hardState;
         this.#options.onWritten(works);
         if (this.#isStopping) break;
       }
     } catch (error) {
-      // Never retried: a disk that failed once may acknowledge what it lost (DESIGN 3.6).
+      // Never retry, because a disk that failed once may acknowledge data that it lost (Raft hazard 38).
       this.halt();
       this.#options.onFatal(error);
     }
@@ -145,7 +145,7 @@ export class Writer {
     this.#onIdle();
   }
 
-  /** Everything that waits, but a snapshot takes the place of all before it, so it goes alone. */
+  /** Takes the queued work up to the next snapshot. A snapshot replaces all earlier data, so it is taken alone. */
   #takeWorks(): readonly AppendWork[] {
     const at = this.#queue.findIndex(({ snapshot }) => snapshot !== undefined);
     const count = at === -1 ? this.#queue.length : Math.max(at, 1);
@@ -159,11 +159,11 @@ export class Writer {
   async #install(work: AppendWork, { index, term, confState, data }: NonNullable<AppendWork['snapshot']>): Promise<void> {
     const state = this.#options.machine.parseSnapshot(data);
     const { hardState } = work;
-    assert(state !== undefined, 'a snapshot was read once before it was taken');
-    assert(hardState !== undefined && hardState.commitIndex >= index, 'what a snapshot holds is committed');
+    assert(state !== undefined, 'a snapshot is validated before it is accepted');
+    assert(hardState !== undefined && hardState.commitIndex >= index, 'a snapshot contains only committed entries');
     const batch: InstallBatch = { index, term, confState, state, hardState: { ...hardState, commitIndex: index } };
     await this.#timed(0, () => this.#options.storage.install(batch));
-    // What was applied before belongs to a state that is no longer there.
+    // The snapshot replaced the state that these fields describe.
     this.#applied = undefined;
     this.#savedAppliedIndex = index;
     this.#compactTo = undefined;
@@ -193,7 +193,7 @@ export class Writer {
     const applied = this.#unsavedApplies > 0 ? this.#applied : undefined;
     if (applied !== undefined) this.#savedAppliedIndex = applied.index;
     return {
-      entries: joined(works),
+      entries: mergeEntries(works),
       hardState,
       applied: applied && { ...applied, writes: this.#options.machine.takeWrites() },
       compactTo,
@@ -201,8 +201,8 @@ export class Writer {
   }
 }
 
-/** Entries of several appends as one run; a later append may replace the end of an earlier one. */
-function joined(works: readonly AppendWork[]): readonly Entry[] {
+/** Merges several appends into one contiguous list. A later append may replace the tail of an earlier one. */
+function mergeEntries(works: readonly AppendWork[]): readonly Entry[] {
   let all: Entry[] = [];
   for (const { entries } of works) {
     const first = entries[0];

@@ -1,47 +1,47 @@
 import { SeqError } from '../../base/errors.js';
 
 /**
- * What a caller is to the cluster. `client` takes numbers; `alloc` and `store` are its own nodes; `admin` operates it and may do all that a
- * client may; `monitor` looks and changes nothing.
+ * The roles of callers. A `client` requests numbers. `alloc` and `store` are the cluster's own nodes. An `admin`
+ * operates the cluster and has all rights of a client. A `monitor` has read-only access.
  */
 export const ROLES = ['client', 'alloc', 'store', 'admin', 'monitor'] as const;
 export type Role = (typeof ROLES)[number];
 
-/** Who calls, as a certificate or a token told it. */
+/** An authenticated caller, identified by a certificate or a token. */
 export interface Principal {
-  /** 1 to 63 of [A-Za-z0-9._-]. */
+  /** 1 to 63 characters of [A-Za-z0-9._-]. */
   readonly name: string;
   readonly role: Role;
 }
 
-/** Who may call a method. */
+/** The access rule of a method. */
 export interface Rule {
-  /** 'anyone': also who says nothing of themselves. Only for what tells nothing but that a server answers. */
+  /** 'anyone' includes anonymous callers. Use it only for methods that reveal nothing but liveness. */
   readonly roles: readonly Role[] | 'anyone';
-  /** It changes the cluster on somebody's word: each call is written to the audit trail. */
+  /** Whether each call is written to the audit trail. Set for administrative changes. */
   readonly isAudited: boolean;
-  /** The request says in `allocId` which AllocSvr asks, and it must be the caller. */
-  readonly isForItself?: true;
+  /** The `allocId` in the request must name the caller. */
+  readonly isSelfOnly?: true;
 }
 
-// An AllocSvr is a client, too: its HTTP gateway asks the others for what is not its own.
+// An AllocSvr is also a client, because its HTTP gateway forwards requests to other AllocSvrs.
 const NUMBERS: Rule = { roles: ['client', 'alloc', 'admin'], isAudited: false };
 const ROUTES: Rule = { roles: ['client', 'alloc', 'store', 'admin', 'monitor'], isAudited: false };
-const OF_ALLOCS: Rule = { roles: ['alloc'], isAudited: false, isForItself: true };
-const OF_STORES: Rule = { roles: ['store'], isAudited: false };
-const LOOK: Rule = { roles: ['admin', 'monitor'], isAudited: false };
-/** Also by a store that is restored: it makes sure that nothing of the old cluster lives. */
+const ALLOCS_ONLY: Rule = { roles: ['alloc'], isAudited: false, isSelfOnly: true };
+const STORES_ONLY: Rule = { roles: ['store'], isAudited: false };
+const READ: Rule = { roles: ['admin', 'monitor'], isAudited: false };
+/** A store that is being restored reads the status to check that the old cluster is down. */
 const STATUS: Rule = { roles: ['admin', 'monitor', 'store'], isAudited: false };
 const CHANGE: Rule = { roles: ['admin'], isAudited: true };
-/** A store hands leadership over before it stops, with its own certificate: it could as well just fall silent. */
-const HAND_OVER: Rule = { roles: ['admin', 'store'], isAudited: true };
+/** A store transfers leadership before it stops. This grants it no new power, since it could simply stop sending. */
+const TRANSFER: Rule = { roles: ['admin', 'store'], isAudited: true };
 const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 
-/** Every method, by its path on the wire. What is not here is denied to everybody. */
+/** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
 export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...rows('seqsvr.v1.SeqService', NUMBERS, ['Next', 'NextMany', 'Current', 'Advance', 'Exchange']),
   ...rows('seqsvr.v1.RouteService', ROUTES, ['GetRoute']),
-  ...rows('seqsvr.v1.StoreService', OF_ALLOCS, [
+  ...rows('seqsvr.v1.StoreService', ALLOCS_ONLY, [
     'Register',
     'Renew',
     'Watch',
@@ -50,13 +50,13 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'Drain',
     'Load',
     'Confirm',
-    // By the supervisor of AllocSvrs, whose certificate is theirs.
+    // The supervisor calls this with the certificate that it shares with its AllocSvrs.
     'ReportDeath',
   ]),
-  ...rows('seqsvr.v1.HandoffService', OF_ALLOCS, ['Pull']),
-  ...rows('seqsvr.v1.PeerService', OF_STORES, ['Deliver', 'InstallSnapshot']),
+  ...rows('seqsvr.v1.HandoffService', ALLOCS_ONLY, ['Pull']),
+  ...rows('seqsvr.v1.PeerService', STORES_ONLY, ['Deliver', 'InstallSnapshot']),
   ...rows('seqsvr.v1.AdminService', STATUS, ['GetStatus']),
-  ...rows('seqsvr.v1.AdminService', LOOK, ['ListMembers']),
+  ...rows('seqsvr.v1.AdminService', READ, ['ListMembers']),
   ...rows('seqsvr.v1.AdminService', CHANGE, [
     'AddMember',
     'PromoteMember',
@@ -66,11 +66,11 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'RaiseLevel',
     'HoldLevel',
     'DisarmAlarms',
-    // It changes nothing, but all there is leaves the cluster with it.
+    // A snapshot changes nothing, but it exports the entire state.
     'SaveSnapshot',
   ]),
-  ...rows('seqsvr.v1.PlacementService', LOOK, ['GetArbiter', 'GetHistory', 'GetRouteHistory', 'DiffRoutes', 'ListSections', 'GetSets']),
-  ...rows('seqsvr.v1.AdminService', HAND_OVER, ['TransferLeader']),
+  ...rows('seqsvr.v1.PlacementService', READ, ['GetArbiter', 'GetHistory', 'GetRouteHistory', 'DiffRoutes', 'ListSections', 'GetSets']),
+  ...rows('seqsvr.v1.AdminService', TRANSFER, ['TransferLeader']),
   ...rows('seqsvr.v1.PlacementService', CHANGE, [
     'MoveSections',
     'Rebalance',
@@ -84,14 +84,18 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...rows('grpc.health.v1.Health', ANYONE, ['Check', 'Watch']),
 ]);
 
-/** Throws UNAUTHENTICATED or PERMISSION_DENIED unless the caller may call the method. `principal`: undefined when nobody knows who calls. */
+/**
+ * Throws UNAUTHENTICATED or PERMISSION_DENIED unless the caller may call the method. `principal` is `undefined` for an
+ * anonymous caller.
+ */
 export function authorize(method: string, principal: Principal | undefined): void {
-  demand(ACCESS.get(method), method, principal);
+  enforce(ACCESS.get(method), method, principal);
 }
 
 /**
- * For methods whose rule says `isForItself`. Throws PERMISSION_DENIED when the request speaks for another AllocSvr than the caller: a stolen certificate is worth no more than the AllocSvr it was
- * taken from. The caller was authorized before; undefined where nobody asks who calls.
+ * Checks the request of an `isSelfOnly` method, after authorize(). Throws PERMISSION_DENIED if it names an AllocSvr
+ * other than the caller, so that a stolen certificate compromises only one AllocSvr. `principal` is `undefined` if
+ * authentication is disabled.
  */
 export function authorizeRequest(method: string, principal: Principal | undefined, request: unknown): void {
   if (principal === undefined) return;
@@ -103,22 +107,22 @@ export function authorizeRequest(method: string, principal: Principal | undefine
   );
 }
 
-/** The certificate of an AllocSvr counts for itself and for the processes that its supervisor names after it: `a1` for `a1-1` and on. */
-export function isCertifiedFor(name: string, allocId: string): boolean {
+/** An AllocSvr's certificate also covers its workers: `a1` is valid for `a1-1`, `a1-2` and so on. */
+function isCertifiedFor(name: string, allocId: string): boolean {
   return allocId === name || (allocId.startsWith(`${name}-`) && /^[1-9]\d?$/.test(allocId.slice(name.length + 1)));
 }
 
-/** The same for a page of the admin port that shows what is inside, such as /metrics. */
-export function authorizeLook(page: string, principal: Principal | undefined): void {
-  demand(LOOK, page, principal);
+/** Authorizes access to a read-only page of the admin port, such as /metrics. Throws like authorize(). */
+export function authorizeRead(page: string, principal: Principal | undefined): void {
+  enforce(READ, page, principal);
 }
 
-/** The same for what is asked of the process itself: pages with all that is inside, and what they change. */
+/** Authorizes access to the debug pages, which expose and change process internals. Throws like authorize(). */
 export function authorizeDebug(page: string, principal: Principal | undefined): void {
-  demand(CHANGE, page, principal);
+  enforce(CHANGE, page, principal);
 }
 
-function demand(rule: Rule | undefined, method: string, principal: Principal | undefined): void {
+function enforce(rule: Rule | undefined, method: string, principal: Principal | undefined): void {
   if (rule?.roles === 'anyone') return;
   if (principal === undefined) {
     throw new SeqError(
@@ -126,19 +130,20 @@ function demand(rule: Rule | undefined, method: string, principal: Principal | u
       `${method} needs a certificate with a role (a URI seqsvr://ROLE/NAME) or a token, and the call has neither`,
     );
   }
-  if (rule === undefined) throw new SeqError('PERMISSION_DENIED', `nobody may call ${method}: it has no rule`);
+  if (rule === undefined) throw new SeqError('PERMISSION_DENIED', `${method} is denied because it has no access rule`);
   if (rule.roles.includes(principal.role)) return;
   throw new SeqError('PERMISSION_DENIED', `${nameOf(principal)} may not call ${method}: it takes the role ${rule.roles.join(' or ')}`);
 }
 
-/** As people read it: "client 'alice'". No address of the network looks like it. */
+/** Formats a principal as "client 'alice'". The result never collides with a network address. */
 export function nameOf({ role, name }: Principal): string {
   return `${role} '${name}'`;
 }
 
 /**
- * The principal in a certificate's subjectAltName, as Node prints it: of its URIs exactly one is `seqsvr://ROLE/NAME`. Undefined: it has none, or
- * it is not to be trusted to say. Node puts names that hold a comma or a quote into quotes (CVE-2021-44532); ours never need it, so they are refused.
+ * Extracts the principal from a subjectAltName as Node prints it. Returns `undefined` unless there is exactly one
+ * `seqsvr://ROLE/NAME` URI. Node quotes names that contain a comma or a quote (CVE-2021-44532). Valid names never do,
+ * so any quote makes the certificate anonymous.
  */
 export function principalOfAltNames(altNames: string | undefined): Principal | undefined {
   if (altNames === undefined || altNames.includes('"')) return undefined;
@@ -146,8 +151,8 @@ export function principalOfAltNames(altNames: string | undefined): Principal | u
   return uris.length === 1 ? principalOfUri(uris[0]?.slice('URI:'.length) ?? '') : undefined;
 }
 
-/** Undefined unless it is `seqsvr://ROLE/NAME` to the letter. */
-export function principalOfUri(uri: string): Principal | undefined {
+/** Returns `undefined` unless the URI has exactly the form `seqsvr://ROLE/NAME`. */
+function principalOfUri(uri: string): Principal | undefined {
   const match = /^seqsvr:\/\/([a-z]{1,16})\/([A-Za-z0-9][A-Za-z0-9._-]{0,62})$/.exec(uri);
   const role = ROLES.find((known) => known === match?.[1]);
   return role === undefined || match?.[2] === undefined ? undefined : { role, name: match[2] };

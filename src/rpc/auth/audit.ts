@@ -1,41 +1,44 @@
 import type { Principal } from './access.js';
 
-/** One call of a method that changes the cluster on somebody's word, once it is over. */
+/** The record of one completed administrative call. */
 export interface AuditEvent {
   readonly type: 'audit';
-  /** Its path on the wire. */
+  /** The gRPC path. */
   readonly method: string;
-  /** 'carol'; 'unknown' where nobody asks. */
+  /** The principal's name, or 'unknown' if the caller is not authenticated. */
   readonly who: string;
   readonly role: string;
-  /** Address and port that it came from. */
+  /** The caller's address and port. */
   readonly from: string;
-  /** What its caller calls the request that it is a part of: `seqctl` prints it with an error. '' when they do not say. */
+  /** The request id chosen by the caller, or '' if it sent none. `seqctl` prints this id with an error. */
   readonly request: string;
-  /** What was asked for, as JSON, cut at ARGUMENTS_MAX characters. '' when the request did not come. */
+  /** The request as JSON, truncated to ARGUMENTS_MAX characters, or '' if it never arrived. */
   readonly arguments: string;
-  /** The name of a gRPC status: 'OK', 'PERMISSION_DENIED'. */
+  /** The name of the gRPC status, such as 'OK' or 'PERMISSION_DENIED'. */
   readonly outcome: string;
-  /** The message of a refusal. */
+  /** The error message if the call was rejected. */
   readonly details: string;
 }
 
-/** What a caller may call their request, in characters; more is cut. */
-const REQUEST_NAME_MAX = 64;
-/** Of what one call was asked to do, in characters. */
+/** Carries the request id, which groups related calls in the audit trail. */
+export const REQUEST_HEADER = 'seqsvr-request';
+
+/** A longer request id is truncated to this many characters. */
+const REQUEST_ID_MAX = 64;
+/** Maximum characters of a request that are recorded. */
 const ARGUMENTS_MAX = 1_000;
 
-export function whoIs(principal: Principal | undefined): Pick<AuditEvent, 'who' | 'role'> {
+export function callerFields(principal: Principal | undefined): Pick<AuditEvent, 'who' | 'role'> {
   return { who: principal?.name ?? 'unknown', role: principal?.role ?? '' };
 }
 
-/** What is no name is as good as none: it goes into a log. */
-export function requestNameOf(header: string | Buffer | undefined): string {
-  const name = header?.toString().slice(0, REQUEST_NAME_MAX) ?? '';
+/** Returns '' for a malformed id, because the value is written to the log. */
+export function requestIdOf(header: string | Buffer | undefined): string {
+  const name = header?.toString().slice(0, REQUEST_ID_MAX) ?? '';
   return /^[\w.-]+$/.test(name) ? name : '';
 }
 
-/** 64-bit numbers as text, bytes as their number. */
+/** Formats a request as JSON, with 64-bit numbers as strings and byte arrays as their length. */
 export function summaryOf(request: unknown): string {
   if (request === undefined) return '';
   const text = JSON.stringify(request, (_key, value: unknown) => {

@@ -2,22 +2,25 @@ import type { Metadata, ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { SeqError } from '../../base/errors.js';
 import { authorize, nameOf, type Principal, principalOfAltNames } from './access.js';
 
-/** Who holds a token. Undefined: nobody, it is not one of ours. Takes the same time for every token of one length. */
+/** Returns the holder of a token, or `undefined` if it is unknown. Takes constant time for a given token length. */
 export type TokenLookup = (token: string) => Principal | undefined;
 
-/** What a call says of its caller. */
-export interface Claim {
-  /** The certificate of its connection, found good; one object for one connection. */
+/** The credentials presented with a call. */
+export interface CallerCredentials {
+  /** The verified certificate of the connection. All calls of a connection share one object. */
   readonly certificate?: { readonly subjectaltname?: string | undefined } | undefined;
-  /** Of the header of that name. */
+  /** The value of the `authorization` header. */
   readonly authorization?: string | undefined;
 }
 
 const BEARER = /^bearer ([A-Za-z0-9._~+/-]{1,256}=*)$/i;
 
-/** Tells from certificate or token who calls, for gRPC and HTTP alike. A certificate is read once, and then known as long as its connection lives. */
+/** Marks a call as already charged to a quota. The HTTP gateway sends it with every call to an AllocSvr. */
+export const COUNTED_HEADER = 'seqsvr-counted';
+
+/** Identifies gRPC and HTTP callers by certificate or token. A certificate is parsed once per connection. */
 export class Authenticator {
-  readonly #ofCertificate = new WeakMap<object, { readonly principal: Principal | undefined }>();
+  readonly #byCertificate = new WeakMap<object, { readonly principal: Principal | undefined }>();
   readonly #tokens: TokenLookup;
 
   constructor(tokens: TokenLookup = () => undefined) {
@@ -25,10 +28,10 @@ export class Authenticator {
   }
 
   /**
-   * Undefined: the call says nothing of its caller. A certificate that has a role counts before a token. Throws UNAUTHENTICATED for a token that
-   * is not one of ours: who sends it believes it counts.
+   * Returns `undefined` for an anonymous call. A certificate with a role takes precedence over a token. An unknown
+   * token throws UNAUTHENTICATED instead of being ignored, because its sender expects it to work.
    */
-  identify({ certificate, authorization }: Claim): Principal | undefined {
+  identify({ certificate, authorization }: CallerCredentials): Principal | undefined {
     const principal = certificate === undefined ? undefined : this.#principalOf(certificate);
     if (principal !== undefined || authorization === undefined) return principal;
     const token = BEARER.exec(authorization)?.[1];
@@ -38,68 +41,67 @@ export class Authenticator {
     return holder;
   }
 
-  /** The caller, once they may call the method (its path on the wire). Throws UNAUTHENTICATED or PERMISSION_DENIED. */
-  admit(method: string, claim: Claim): Principal | undefined {
+  /** Identifies the caller and authorizes it for a gRPC path. Throws UNAUTHENTICATED or PERMISSION_DENIED. */
+  admit(method: string, claim: CallerCredentials): Principal | undefined {
     const principal = this.identify(claim);
     authorize(method, principal);
     return principal;
   }
 
   #principalOf(certificate: { readonly subjectaltname?: string | undefined }): Principal | undefined {
-    let known = this.#ofCertificate.get(certificate);
+    let known = this.#byCertificate.get(certificate);
     if (known === undefined) {
       known = { principal: principalOfAltNames(certificate.subjectaltname) };
-      this.#ofCertificate.set(certificate, known);
+      this.#byCertificate.set(certificate, known);
     }
     return known.principal;
   }
 }
 
-/** What is known of the other end of a call. */
-export interface FarEnd {
-  /** Undefined: its certificate names nobody. */
+/** What TLS reveals about the peer of a call. */
+export interface PeerInfo {
+  /** `undefined` if the peer's certificate names no principal. */
   readonly principal: Principal | undefined;
 }
 
-/** Who the certificate at the other end of a stream says that it is. Undefined: it travels in plain, or on a network that a test made. */
-export function farEndOf(stream: { getAuthContext?(): { readonly sslPeerCertificate?: { readonly subjectaltname?: string } } }): FarEnd | undefined {
+/** Reads the peer's certificate. Returns `undefined` for plaintext and on a simulated network. */
+export function peerInfoOf(stream: {
+  getAuthContext?(): { readonly sslPeerCertificate?: { readonly subjectaltname?: string } };
+}): PeerInfo | undefined {
   const certificate = stream.getAuthContext?.().sslPeerCertificate;
   return certificate === undefined ? undefined : { principal: principalOfAltNames(certificate.subjectaltname) };
 }
 
-/** Says that the caller behind a call was counted where it came in: an HTTP gateway sends it with whatever it asks of AllocSvrs. */
-export const COUNTED_HEADER = 'seqsvr-counted';
-
-/** What grpc-js tells of a connection, and who calls, once the gate knows. */
+/** The auth context of grpc-js, plus the principal once the call limiter has identified it. */
 export type CallerContext = ReturnType<ServerInterceptingCallInterface['getAuthContext']> & { readonly principal?: Principal | undefined };
 
-/** What a call counts for. */
+/** What a call is charged against its caller's quota. */
 export interface Cost {
   readonly opCount: number;
   readonly numberCount: number;
 }
 
-/** What a handler can ask of its call. */
-interface Asked {
+/** The parts of a call that identify its caller. */
+interface IdentifiedCall {
   readonly metadata: Metadata;
   getPeer(): string;
   getAuthContext(): CallerContext;
 }
 
-/** Whose share a call uses up: the holder of the certificate or the token, or else the address it came from. */
-export function payerNamed(principal: Principal | undefined, address: string): string {
+/** The key of the quota that a caller uses: its principal if it is authenticated, otherwise its address. */
+export function quotaKeyFor(principal: Principal | undefined, address: string): string {
   return principal === undefined ? address : nameOf(principal);
 }
 
 /**
- * The same for a gRPC call. Undefined: nobody's, for its caller was counted already. That is believed of a node; and of everybody where nobody is known,
- * for who lies there could do worse.
+ * The quota key of a gRPC call, or `undefined` if a gateway has already charged it. COUNTED_HEADER is trusted from
+ * AllocSvrs, and from any caller if authentication is disabled, where a liar could do worse anyway.
  */
-export function payerOf(call: Asked): string | undefined {
+export function quotaKeyOf(call: IdentifiedCall): string | undefined {
   const { principal } = call.getAuthContext();
-  const isBelieved = principal === undefined || principal.role === 'alloc';
-  if (isBelieved && call.metadata.get(COUNTED_HEADER).length > 0) return undefined;
-  // One caller has many ports.
+  const isTrusted = principal === undefined || principal.role === 'alloc';
+  if (isTrusted && call.metadata.get(COUNTED_HEADER).length > 0) return undefined;
+  // Drop the port, because one caller uses many.
   const peer = call.getPeer();
-  return payerNamed(principal, peer.slice(0, Math.max(0, peer.lastIndexOf(':'))));
+  return quotaKeyFor(principal, peer.slice(0, Math.max(0, peer.lastIndexOf(':'))));
 }

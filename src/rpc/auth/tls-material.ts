@@ -1,55 +1,56 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { messageOf, SeqError } from '../../base/errors.js';
 
-/** What one side of a TLS connection has, each as PEM text. */
+/** The credentials of one side of a TLS connection, as PEM text. */
 export interface TlsMaterial {
-  /** The roots that it believes: several, one after the other, while they are exchanged. */
+  /** The trusted root certificates. There are several during a CA rotation. */
   readonly ca: string;
-  /** Its own certificate, and those between it and its root. Undefined: it has none, and is known by a token or not at all. */
+  /** This side's certificate and intermediates. `undefined` if it uses a token or is anonymous. */
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
 }
 
-/** The same as OpenSSL can use it. */
+/** TLS material in a form that OpenSSL accepts. */
 export interface UsableMaterial {
   readonly material: TlsMaterial;
-  /** What is wrong with the roots, and with what is beside its own certificate: what could be read counts all the same. */
+  /** The defects that were found. The readable parts are used regardless. */
   readonly problems: readonly string[];
-  /** False: no root could be read, so nobody at the other end is ever believed. */
-  readonly isBelieving: boolean;
+  /** False if no root could be read, in which case no peer can be verified. */
+  readonly hasRoot: boolean;
 }
 
 /**
- * Puts certificate, key and roots into the form that OpenSSL reads; of what has another form it believes nothing, without a word. A certificate and key
- * that cannot be read, or do not belong together, are left as they are: OpenSSL has the last word. Throws INVALID_ARGUMENT when one of them is missing.
+ * Normalizes certificate, key and roots, because OpenSSL silently ignores badly formatted PEM. An unreadable or
+ * mismatched certificate and key are passed on unchanged for OpenSSL to judge. Throws INVALID_ARGUMENT if only one of
+ * the two is given.
  */
 export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
-  if ((cert === undefined) !== (key === undefined)) throw refused('a certificate and its key come together, and one of them is missing');
+  if ((cert === undefined) !== (key === undefined)) throw invalidMaterial('a certificate and its key must both be given, but one of them is missing');
   const { certificates: roots, problems } = readCertificates(ca);
   const isEmpty = !ca.includes('-----BEGIN ');
   const isBelieving = roots.some(({ certificate }) => isRoot(certificate));
   const rootless = isBelieving
     ? []
     : roots.slice(0, 1).map(({ certificate: { subject, issuer } }) => {
-        return `no root is in it: ${inLine(subject)} is signed by ${inLine(issuer)}, which is missing`;
+        return `no root is in it: ${quoteName(subject)} is signed by ${quoteName(issuer)}, which is missing`;
       });
   const own = cert === undefined || key === undefined ? undefined : ownMaterial(cert, key);
-  // Never an empty text: Node would take that for its own list of public roots.
-  const believed = roots.length === 0 ? ca : roots.map(({ text }) => text).join('');
+  // Never reduce the roots to an empty string, because Node would then trust its built-in public roots.
+  const trusted = roots.length === 0 ? ca : roots.map(({ text }) => text).join('');
   return {
-    material: { ca: believed, ...own?.material },
+    material: { ca: trusted, ...own?.material },
     problems: [
       ...(isEmpty ? ['the roots hold no certificate'] : [...problems, ...rootless].map((problem) => `the roots: ${problem}`)),
       ...(own?.problems ?? []),
     ],
-    isBelieving,
+    hasRoot: isBelieving,
   };
 }
 
-/** The certificate of the key comes first, and those that lead to its root behind it. */
+/** Puts the certificate that matches the key first, followed by its chain. */
 function ownMaterial(cert: string, key: string): { readonly material: Pick<TlsMaterial, 'cert' | 'key'>; readonly problems: readonly string[] } {
   const asGiven = (...problems: readonly string[]) => ({ material: { cert, key }, problems });
-  // Somebody has none, and says so with an empty text.
+  // Empty strings mean that there is no certificate.
   if (cert === '' && key === '') return asGiven();
   const { certificates, problems: found } = readCertificates(cert);
   const problems = found.map((problem) => `the certificate: ${problem}`);
@@ -59,7 +60,7 @@ function ownMaterial(cert: string, key: string): { readonly material: Pick<TlsMa
   const [pair] = pairs;
   if (pair === undefined) return asGiven(...problems, 'the key is that of another certificate');
   const { leaf, own } = pair;
-  const chain = leaf === certificates[0] ? certificates : inOrder(leaf, certificates);
+  const chain = leaf === certificates[0] ? certificates : orderChain(leaf, certificates);
   return { material: { cert: chain.map((each) => each.text).join(''), key: own.text }, problems };
 }
 
@@ -68,7 +69,7 @@ export interface PemKey {
   readonly text: string;
 }
 
-/** The private keys in a PEM text, at least one, or why there is none: never with a word of the text. */
+/** Returns the private keys in a PEM text, or the reason why there is none. The reason never quotes the text. */
 export function readPrivateKeys(pem: string): { readonly keys: readonly [PemKey, ...PemKey[]] } | { readonly problem: string } {
   const { blocks, problems } = readPem(pem);
   const found = blocks.filter(({ label }) => label.endsWith('PRIVATE KEY'));
@@ -83,7 +84,7 @@ export function readPrivateKeys(pem: string): { readonly keys: readonly [PemKey,
 function readPrivateKey({ label, text }: PemBlock): PemKey | { readonly problem: string } {
   if (label.startsWith('ENCRYPTED') || /^Proc-Type: .*ENCRYPTED/m.test(text))
     return {
-      problem: "it has a passphrase, which nobody can give here: take it off ('openssl pkey -in KEY -out NEW'), and let only its owner read the file",
+      problem: "it has a passphrase, which is not supported: remove it ('openssl pkey -in KEY -out NEW'), and let only its owner read the file",
     };
   try {
     return { key: createPrivateKey(text), text };
@@ -92,8 +93,8 @@ function readPrivateKey({ label, text }: PemBlock): PemKey | { readonly problem:
   }
 }
 
-/** Each certificate before the one that signed it. */
-function inOrder(leaf: PemCertificate, certificates: readonly PemCertificate[]): readonly PemCertificate[] {
+/** Orders a chain so that each certificate precedes its issuer. */
+function orderChain(leaf: PemCertificate, certificates: readonly PemCertificate[]): readonly PemCertificate[] {
   const chain = [leaf];
   for (let last = leaf; ; ) {
     const next = certificates.find((each) => !chain.includes(each) && last.certificate.checkIssued(each.certificate));
@@ -103,25 +104,25 @@ function inOrder(leaf: PemCertificate, certificates: readonly PemCertificate[]):
   }
 }
 
-function inLine(name: string): string {
+function quoteName(name: string): string {
   return `'${name.replaceAll('\n', ', ')}'`;
 }
 
-export function refused(why: string, cause?: unknown): SeqError {
-  return new SeqError('INVALID_ARGUMENT', `TLS: certificate, key and roots must be PEM and belong together: ${why}`, { cause });
+export function invalidMaterial(reason: string, cause?: unknown): SeqError {
+  return new SeqError('INVALID_ARGUMENT', `TLS: certificate, key and roots must be PEM and belong together: ${reason}`, { cause });
 }
 
-/** One block of a PEM text, as OpenSSL wants it. */
+/** One PEM block, formatted as OpenSSL expects. */
 export interface PemBlock {
   /** 'CERTIFICATE', 'EC PRIVATE KEY', ... */
   readonly label: string;
-  /** With its first and last line, and a line end. */
+  /** Includes the BEGIN and END lines and a final newline. */
   readonly text: string;
-  /** Where it begins, from 1. */
+  /** The number of the BEGIN line, counted from 1. */
   readonly line: number;
 }
 
-/** What a PEM text holds, and why the rest of it could not be read: never with the words of the text, which may be a key. */
+/** The readable blocks of a PEM text and the problems with the rest. Problems never quote the text, which may be a key. */
 export interface Pem {
   readonly blocks: readonly PemBlock[];
   readonly problems: readonly string[];
@@ -135,47 +136,47 @@ export interface PemCertificate {
 const LINE_LENGTH = 64;
 
 /**
- * Reads PEM as people copy it: indented, with any line ends, two files joined without a line end between them. OpenSSL takes the same for nothing at
- * all, and says nothing. What stands between blocks is passed over. Pure.
+ * Parses PEM leniently. Accepts indentation, any line endings and files concatenated without a newline, which OpenSSL
+ * silently treats as empty. Skips text between blocks.
  */
 export function readPem(text: string): Pem {
   const blocks: PemBlock[] = [];
   const problems: string[] = [];
-  let open: { readonly label: string; readonly line: number; readonly headers: string[]; data: string; isGood: boolean } | undefined;
-  const endless = (line: number): void => void problems.push(`the block that begins in line ${line} has no end: is the file whole?`);
+  let open: { readonly label: string; readonly line: number; readonly headers: string[]; data: string; isValid: boolean } | undefined;
+  const reportUnterminated = (line: number): void => void problems.push(`the block that begins in line ${line} has no end: is the file whole?`);
   for (const [at, whole] of text
     .replaceAll('\uFEFF', '')
     .split(/\r\n?|\n/)
     .entries()) {
-    // Where `cat` joined two files, one line ends a block and begins the next.
+    // If `cat` joined two files, one line ends a block and begins the next.
     for (const piece of whole.split(/(?<=-----END [A-Z0-9 ]+-----)(?=-----BEGIN )/)) {
       const line = piece.trim();
       const data = line.replaceAll(/\s/g, '');
-      const [, edge, label = ''] = /^-----(BEGIN|END) ([A-Z0-9 ]+)-----$/.exec(line) ?? [];
-      if (edge === 'BEGIN') {
-        if (open !== undefined) endless(open.line);
-        open = { label, line: at + 1, headers: [], data: '', isGood: true };
-      } else if (edge === 'END' && open?.label === label) {
-        if (open.isGood) blocks.push({ label, line: open.line, text: blockOf(open) });
+      const [, boundary, label = ''] = /^-----(BEGIN|END) ([A-Z0-9 ]+)-----$/.exec(line) ?? [];
+      if (boundary === 'BEGIN') {
+        if (open !== undefined) reportUnterminated(open.line);
+        open = { label, line: at + 1, headers: [], data: '', isValid: true };
+      } else if (boundary === 'END' && open?.label === label) {
+        if (open.isValid) blocks.push({ label, line: open.line, text: blockOf(open) });
         open = undefined;
-      } else if (edge !== undefined || /-----(BEGIN|END) /.test(line)) {
-        // The end of a block whose beginning was no good is no second mistake.
+      } else if (boundary !== undefined || /-----(BEGIN|END) /.test(line)) {
+        // Do not report the END line of a block whose BEGIN line was already reported.
         if (open !== undefined || line.includes('-----BEGIN ') || problems.length === 0)
           problems.push(`line ${at + 1}: '-----BEGIN ...-----' and '-----END ...-----' must be there in pairs, each alone in its line`);
         open = undefined;
       } else if (open !== undefined && /^[A-Za-z-]+: /.test(line)) {
         open.headers.push(line);
-      } else if (open?.isGood === true && !/^[A-Za-z0-9+/]*={0,2}$/.test(data)) {
+      } else if (open?.isValid === true && !/^[A-Za-z0-9+/]*={0,2}$/.test(data)) {
         problems.push(`line ${at + 1}: this is not base64`);
-        open.isGood = false;
+        open.isValid = false;
       } else if (open !== undefined) open.data += data;
     }
   }
-  if (open !== undefined) endless(open.line);
+  if (open !== undefined) reportUnterminated(open.line);
   return { blocks, problems };
 }
 
-/** The certificates of a PEM text, in its order, and what is wrong with the rest. Pure. */
+/** Returns the certificates of a PEM text in order, and the problems with the rest. */
 export function readCertificates(text: string): { readonly certificates: readonly PemCertificate[]; readonly problems: readonly string[] } {
   const { blocks, problems } = readPem(text);
   const found = blocks.filter(({ label }) => label.endsWith('CERTIFICATE'));
@@ -193,7 +194,7 @@ export function readCertificates(text: string): { readonly certificates: readonl
   return { certificates, problems: [...problems, ...unreadable, ...none] };
 }
 
-/** Is it signed by itself? Every way of trust ends at such a one. Goes by the names alone, as those who look for the signer do. */
+/** Whether a certificate is self-signed and can end a trust chain. Compares names only, as issuer lookup does. */
 export function isRoot({ subject, issuer }: X509Certificate): boolean {
   return subject === issuer;
 }

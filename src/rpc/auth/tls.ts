@@ -3,37 +3,39 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { createSecureContext, createServer, type PeerCertificate, type SecureContext, type Server, TLSSocket } from 'node:tls';
 import { messageOf } from '../../base/errors.js';
-import { refused, type TlsMaterial, usableMaterial, type UsableMaterial } from './tls-material.js';
+import { invalidMaterial, type TlsMaterial, usableMaterial, type UsableMaterial } from './tls-material.js';
 
-/** Everything younger than 15 years speaks it; 1.3 is taken whenever both sides can. */
-export const TLS_MIN_VERSION = 'TLSv1.2';
+/** Every current client supports TLS 1.2. TLS 1.3 is used whenever both sides support it. */
+const TLS_MIN_VERSION = 'TLSv1.2';
+
+const HANDSHAKE_MAX_MS = 5_000;
 
 /**
- * A node's or a client's own certificate and the roots it believes, exchangeable while it runs: connections that begin after `replace` have the new
- * ones, those that are open keep what they began with.
+ * The certificate and trusted roots of a node or client. They can be replaced at runtime: new connections use the new
+ * material, and open connections keep the old.
  */
 export class TlsIdentity {
   #context: SecureContext;
   #material: TlsMaterial;
   readonly #listeners = new Set<() => void>();
 
-  /** What could not be read of what it began with: the rest counts. */
+  /** The defects of the initial material. Its readable parts are in use. */
   readonly problems: readonly string[];
 
   /**
-   * Throws INVALID_ARGUMENT when OpenSSL refuses certificate and key, or no root can be read. `mayBelieveNobody`: a node that always started with such
-   * roots, and let nobody in, still does.
+   * Throws INVALID_ARGUMENT if OpenSSL rejects the certificate and key, or if no root can be read. `mayBelieveNobody` lets
+   * a node start with unusable roots and trust no peer, as it did in earlier releases.
    */
   constructor(material: TlsMaterial, { mayBelieveNobody = false }: { readonly mayBelieveNobody?: boolean } = {}) {
     const usable = usableMaterial(material);
-    const isTaken = usable.isBelieving || (mayBelieveNobody && material.ca.includes('-----BEGIN CERTIFICATE-----'));
-    if (!isTaken) throw refused(usable.problems.join('; '));
+    const isAccepted = usable.hasRoot || (mayBelieveNobody && material.ca.includes('-----BEGIN CERTIFICATE-----'));
+    if (!isAccepted) throw invalidMaterial(usable.problems.join('; '));
     this.problems = usable.problems;
     this.#material = usable.material;
     this.#context = contextOf(usable);
   }
 
-  /** For connections that begin now: another object after each `replace`. */
+  /** The context for new connections. Each replace() creates a new object. */
   get context(): SecureContext {
     return this.#context;
   }
@@ -42,19 +44,22 @@ export class TlsIdentity {
     return this.#material;
   }
 
-  /** Throws INVALID_ARGUMENT, and keeps what it has, unless every part of it can be used: half of the roots would lock out half of the callers. */
+  /**
+   * Throws INVALID_ARGUMENT and keeps the current material unless every part of the new one is usable. A partial set of
+   * roots would lock out some callers.
+   */
   replace(material: TlsMaterial): void {
     const usable = usableMaterial(material);
-    if (usable.problems.length > 0) throw refused(usable.problems.join('; '));
+    if (usable.problems.length > 0) throw invalidMaterial(usable.problems.join('; '));
     this.#context = contextOf(usable);
     this.#material = usable.material;
-    for (const tell of this.#listeners) tell();
+    for (const listener of this.#listeners) listener();
   }
 
-  /** Calls `tell` after each `replace`. The returned function ends it. */
-  onReplaced(tell: () => void): () => void {
-    this.#listeners.add(tell);
-    return () => this.#listeners.delete(tell);
+  /** Calls `listener` after each replace(). Returns a function that unsubscribes. */
+  onReplaced(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 }
 
@@ -62,48 +67,30 @@ function contextOf({ material: { ca, cert, key }, problems }: UsableMaterial): S
   try {
     return createSecureContext({ ca, cert, key, minVersion: TLS_MIN_VERSION });
   } catch (cause) {
-    // What was found in the files says more than a word of OpenSSL.
-    throw refused(problems.length > 0 ? problems.join('; ') : messageOf(cause), cause);
+    // Our own findings are more helpful than OpenSSL's message.
+    throw invalidMaterial(problems.length > 0 ? problems.join('; ') : messageOf(cause), cause);
   }
 }
 
-/** How long a handshake may take, in ms. */
-export const HANDSHAKE_MAX_MS = 5_000;
-
-/** What a TLS server asks of its callers, beside its own certificate. */
-export interface TlsDoorOptions {
+export interface TlsAcceptorOptions {
   readonly identity: TlsIdentity;
-  /** False: a caller without a certificate comes in, and is known by a token or not at all. One whose certificate is not good never does. */
+  /** If false, a caller without a certificate may connect and use a token. An invalid certificate is always rejected. */
   readonly isCertificateRequired: boolean;
-  /** Protocols that it speaks above TLS, best first. */
+  /** The ALPN protocols, in order of preference. */
   readonly protocols: readonly string[];
-  /** Takes a connection over once it is secure and its certificate was found good. */
+  /** Receives a connection after the handshake and the certificate check. */
   readonly admit: (socket: TLSSocket) => void;
-  /** One was cut before; `why` is a word of OpenSSL. */
-  readonly onRefused: (why: string) => void;
+  /** Called for a rejected connection, with OpenSSL's error code. */
+  readonly onRefused: (reason: string) => void;
 }
 
-/** What every TLS server of ours has in common. No tickets: a session that is taken up again would keep a certificate that has expired since. */
-export function tlsOptionsOf(identity: TlsIdentity, protocols: readonly string[]) {
-  return {
-    ...identity.material,
-    minVersion: TLS_MIN_VERSION,
-    requestCert: true,
-    // Judged by isWelcome(): a server that refuses by itself does not say why.
-    rejectUnauthorized: false,
-    ALPNProtocols: [...protocols],
-    handshakeTimeout: HANDSHAKE_MAX_MS,
-    secureOptions: constants.SSL_OP_NO_TICKET,
-  } as const;
-}
-
-/** TLS in front of a server that knows nothing of it. It does not listen: connections are brought to it. */
-export class TlsDoor {
+/** Terminates TLS for a plaintext server. It does not listen itself; connections are passed to it. */
+export class TlsAcceptor {
   readonly #server: Server;
-  readonly #options: TlsDoorOptions;
-  readonly #forget: () => void;
+  readonly #options: TlsAcceptorOptions;
+  readonly #unsubscribe: () => void;
 
-  constructor(options: TlsDoorOptions) {
+  constructor(options: TlsAcceptorOptions) {
     const { identity, protocols } = options;
     this.#options = options;
     this.#server = createServer(tlsOptionsOf(identity, protocols), (socket) => this.#onSecure(socket));
@@ -111,36 +98,53 @@ export class TlsDoor {
       options.onRefused(error.code ?? error.message);
       socket.destroy();
     });
-    this.#forget = identity.onReplaced(() => this.#server.setSecureContext(tlsOptionsOf(identity, protocols)));
+    this.#unsubscribe = identity.onReplaced(() => this.#server.setSecureContext(tlsOptionsOf(identity, protocols)));
   }
 
-  /** `socket`: or what stands for one. */
-  take(socket: Duplex): void {
+  /** Starts the handshake on a socket, or on a stream that wraps one. */
+  accept(socket: Duplex): void {
     this.#server.emit('connection', socket);
   }
 
   close(): void {
-    this.#forget();
+    this.#unsubscribe();
   }
 
   #onSecure(socket: TLSSocket): void {
-    // Without a listener a connection that is reset before anybody has it would end the process.
+    // Without a listener, an early connection reset would crash the process.
     socket.on('error', () => socket.destroy());
-    const why = refusalOf(socket, this.#options.isCertificateRequired);
-    if (why === undefined) return this.#options.admit(socket);
-    this.#options.onRefused(why);
+    const reason = refusalOf(socket, this.#options.isCertificateRequired);
+    if (reason === undefined) return this.#options.admit(socket);
+    this.#options.onRefused(reason);
     socket.destroy();
   }
 }
 
-/** What the other end of a connection has shown and was found good, for an Authenticator. Undefined: nothing, or the connection is plain. */
+/**
+ * The options shared by all TLS servers. Session tickets are disabled because a resumed session could outlive its
+ * certificate.
+ */
+export function tlsOptionsOf(identity: TlsIdentity, protocols: readonly string[]) {
+  return {
+    ...identity.material,
+    minVersion: TLS_MIN_VERSION,
+    requestCert: true,
+    // refusalOf() checks the certificate instead, because Node's own rejection reports no reason.
+    rejectUnauthorized: false,
+    ALPNProtocols: [...protocols],
+    handshakeTimeout: HANDSHAKE_MAX_MS,
+    secureOptions: constants.SSL_OP_NO_TICKET,
+  } as const;
+}
+
+/** The peer's verified certificate, or `undefined` if it sent none or the connection is plaintext. */
 export function certificateOf(socket: Socket): PeerCertificate | undefined {
   return socket instanceof TLSSocket && socket.authorized ? socket.getPeerCertificate() : undefined;
 }
 
 /**
- * Why the caller behind a secure socket is not let in; undefined: it is. Reads the certificate once: from here on the socket gives everybody who asks
- * the very same object, so that a call costs no copy of it.
+ * Returns the reason to reject a TLS connection, or `undefined` to accept it. Also caches the peer's certificate on the
+ * socket, so that calls share one object instead of copying it.
  */
 export function refusalOf(socket: TLSSocket, isCertificateRequired: boolean): string | undefined {
   const certificate: Partial<PeerCertificate> = socket.getPeerCertificate();

@@ -1,35 +1,35 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
-import type { Meant } from '../misdirected.js';
-import { grpcWire, type Wire } from '../transport.js';
+import type { CallTarget } from '../misdirected.js';
+import { grpcTransport, type Transport } from '../transport.js';
 import type { Channel } from './channel.js';
 
-/** Channels by address, made on first use. */
+/** One channel per address, created on first use. */
 export class ChannelPool {
   readonly #clock: Clock;
-  readonly #wire: Wire;
-  readonly #meantAt: ((address: string) => Meant) | undefined;
+  readonly #transport: Transport;
+  readonly #targetAt: ((address: string) => CallTarget) | undefined;
   readonly #channels = new Map<string, Channel>();
   readonly #branches: ChannelPool[] = [];
   #cluster: string | undefined;
   #isClosed = false;
 
-  /** `meantAt`: whom the calls to an address are for, as far as is known by then. */
-  constructor(options: { readonly clock: Clock; readonly wire?: Wire | undefined; readonly meantAt?: (address: string) => Meant }) {
+  /** `targetAt` returns the cluster and node currently expected at an address. */
+  constructor(options: { readonly clock: Clock; readonly wire?: Transport | undefined; readonly targetAt?: (address: string) => CallTarget }) {
     this.#clock = options.clock;
-    this.#wire = options.wire ?? grpcWire;
-    this.#meantAt = options.meantAt;
+    this.#transport = options.wire ?? grpcTransport;
+    this.#targetAt = options.targetAt;
   }
 
-  /** From now on all calls are for this cluster, 32 hex digits, unless `meantAt` knows better. */
-  means(cluster: string | undefined): void {
+  /** Sets the cluster id (32 hex digits) that later calls target. `targetAt` takes precedence. */
+  setCluster(cluster: string | undefined): void {
     this.#cluster = cluster;
   }
 
-  /** Another pool over the same wire, for another cluster. It is closed with this one. */
+  /** Creates a pool for another cluster on the same transport. Closing this pool closes it too. */
   branch(): ChannelPool {
-    const branch = new ChannelPool({ clock: this.#clock, wire: this.#wire });
+    const branch = new ChannelPool({ clock: this.#clock, wire: this.#transport });
     this.#branches.push(branch);
     return branch;
   }
@@ -39,14 +39,14 @@ export class ChannelPool {
     if (this.#isClosed) throw new SeqError('CLOSED', 'closed');
     let channel = this.#channels.get(address);
     if (channel === undefined) {
-      const meant = (): Meant => this.#meantAt?.(address) ?? { cluster: this.#cluster };
-      channel = this.#wire.channel({ address, clock: this.#clock, meant });
+      const target = (): CallTarget => this.#targetAt?.(address) ?? { cluster: this.#cluster };
+      channel = this.#transport.channel({ address, clock: this.#clock, target });
       this.#channels.set(address, channel);
     }
     return channel;
   }
 
-  /** Closes every channel whose address is not among `addresses`: the pool never grows past what is in use. */
+  /** Closes every channel whose address is not listed, so that unused channels do not accumulate. */
   keepOnly(addresses: ReadonlySet<string>): void {
     for (const [address, channel] of this.#channels) {
       if (addresses.has(address)) continue;
@@ -55,7 +55,7 @@ export class ChannelPool {
     }
   }
 
-  /** Of all channels. */
+  /** The work in flight, summed over all channels. */
   get underWay(): UnderWay {
     return sumUnderWay([...[...this.#channels.values()].map((channel) => channel.underWay), ...this.#branches.map((branch) => branch.underWay)]);
   }

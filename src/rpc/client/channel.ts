@@ -13,58 +13,85 @@ import {
   type ServiceError,
   status,
 } from '@grpc/grpc-js';
-import type { StopSignal } from '../../base/cancellation.js';
+import type { CancelSignal } from '../../base/cancellation.js';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { splitAddress } from '../../model/address.js';
+import { REQUEST_HEADER } from '../auth/audit.js';
 import { COUNTED_HEADER } from '../auth/authenticator.js';
 import type { TlsIdentity } from '../auth/tls.js';
-import { type Meant, setMeant } from '../misdirected.js';
+import { type CallTarget, setTarget } from '../misdirected.js';
 import { closingSilentSockets } from '../server/grpc-internals.js';
-import { errorFromWire, isOfServer } from '../status.js';
-import { patienceAt, Silence } from './keepalive.js';
+import { errorFromWire, isFromServer } from '../status.js';
+import { timeoutFactorAt, SilenceDetector } from './keepalive.js';
 
-/** Connections that were given up while calls still waited in them. Beyond it the oldest is closed, and its calls fail. */
+/** Maximum replaced connections that still carry calls. Above it, the oldest is closed and its calls fail. */
 const RETIRED_MAX = 8;
 
-/** The longest deadline that a call is sent with, in ms: grpc-js' own server takes one of 2^31 ms for one that is over. */
+/** The longest deadline that is sent. A grpc-js server treats a deadline of 2^31 ms as already expired. */
 const DEADLINE_MAX_MS = 24 * 86_400_000;
 
-/** What a stream's 'error' event carries. */
+/** A connection attempt that takes longer is considered stuck. grpc-js has no such timeout (grpc-node #2785). */
+const CONNECT_TIMEOUT_MS = 1_000;
+
+/** The server name sent when dialing an IP address, which SNI does not allow (RFC 6066, 3). */
+const PLACEHOLDER_SERVER_NAME = 'seqsvr.invalid';
+
+const CHANNEL_OPTIONS: ChannelOptions = {
+  'grpc.keepalive_time_ms': 10_000,
+  'grpc.keepalive_timeout_ms': 5_000,
+  'grpc.keepalive_permit_without_calls': 1,
+  'grpc.initial_reconnect_backoff_ms': 50,
+  'grpc.max_reconnect_backoff_ms': 500,
+  'grpc.max_receive_message_length': 16 * 1024 * 1024,
+  // Resolve the name again on the next attempt, in case its address changed. The default is 30 s.
+  'grpc.dns_min_time_between_resolutions_ms': 500,
+  'grpc.enable_retries': 0,
+  'grpc.enable_http_proxy': 0,
+  'grpc.enable_channelz': 0,
+  'grpc.service_config_disable_resolution': 1,
+  // Do not share subchannels, so that closing a channel also closes its stuck connection.
+  'grpc.use_local_subchannel_pool': 1,
+};
+
+/** The payload of a stream's 'error' event. */
 export type StreamError = ServiceError;
 
 export interface CallOptions {
-  /** For this one attempt, in ms; at least 1. Every attempt has a deadline. */
+  /** The timeout of this attempt; at least 1. */
   readonly timeoutMs: number;
-  readonly signal?: StopSignal | undefined;
+  readonly signal?: CancelSignal | undefined;
 }
 
-/** How a channel shows who calls. */
+/** The credentials that a channel presents. */
 export interface DialSecurity {
   readonly identity: TlsIdentity;
   /** Sent with every call. */
   readonly token?: string | undefined;
 }
 
-/** The header that names calls which belong together: the audit trail of a node has it. */
-export const REQUEST_HEADER = 'seqsvr-request';
-
-/** The way to one address. What goes wrong on it is a SeqError: definite only when the server's own trailer says so, or nothing was sent. */
+/**
+ * Sends calls to one address. Every failure is a SeqError, which is definite only if the server's trailer confirms it
+ * or nothing was sent.
+ */
 export interface Channel {
   readonly address: string;
-  /** One attempt. Rejects with a SeqError. */
+  /** Makes one attempt. Rejects with a SeqError. */
   call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request, options: CallOptions): Promise<Response>;
-  /** Opens a server stream; it has no deadline, so its reader watches over it. */
+  /** Opens a server stream. It has no deadline, so the reader must detect stalls. */
   serverStream<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): ClientReadableStream<Response>;
-  /** Opens a stream in both directions; it has no deadline. */
+  /** Opens a bidirectional stream without a deadline. */
   duplexStream<Request, Response>(method: MethodDefinition<Request, Response>): ClientDuplexStream<Request, Response>;
-  /** The SeqError of a stream's 'error' event. */
+  /** Converts a stream's 'error' event to a SeqError. */
   errorOf(error: ServiceError): SeqError;
-  /** What was sent on a stream at `sentMs` has waited in vain until `dueMs`, and nothing else was heard on it since; in ms of the monotonic clock. */
+  /**
+   * Reports that a stream message sent at `sentMs` timed out at `dueMs` and that the stream has received nothing since.
+   * Both are monotonic times.
+   */
   unanswered(sentMs: number, dueMs: number): void;
-  /** Absent: a network that a test made. */
+  /** Absent on a simulated network. */
   readonly underWay?: UnderWay;
   close(): void;
 }
@@ -72,38 +99,37 @@ export interface Channel {
 export interface DialOptions {
   readonly address: string;
   readonly clock: Clock;
-  /** Its callers were counted where they came in (payer.ts). */
+  /** The calls were already charged to a quota (see COUNTED_HEADER). */
   readonly isCounted?: boolean | undefined;
-  /** Whom its calls are for, asked for each call: a caller learns it with time. */
-  readonly meant?: (() => Meant) | undefined;
+  /** Returns the intended cluster and node. Evaluated for each call, because a caller learns them over time. */
+  readonly target?: (() => CallTarget) | undefined;
 }
 
-/** One connection to one address: unary calls and streams with deadlines, rebuilt when it is stuck. */
+/** A channel over one gRPC connection, which is replaced when it is stuck. */
 export class GrpcChannel implements Channel {
   readonly address: string;
   readonly #clock: Clock;
   readonly #security: DialSecurity | undefined;
   readonly #isCounted: boolean;
-  readonly #meant: (() => Meant) | undefined;
-  /** Undefined: nobody wants spans. */
+  readonly #target: (() => CallTarget) | undefined;
+  /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
-  readonly #request: string | undefined;
+  readonly #requestId: string | undefined;
   #connection: Connection;
-  /** Given up, and open until their calls have ended. */
+  /** Replaced connections, which stay open until their calls end. */
   readonly #retired = new Set<Connection>();
-  readonly #silence = new Silence();
-  /** Streams that are open; they may stay for long. */
+  readonly #silence = new SilenceDetector();
   #streamCount = 0;
   #isClosed = false;
 
-  /** `security`: undefined for plain connections. `request`: what its calls belong to, for the audit trail. */
+  /** `security` is `undefined` for plaintext. `request` is the request id for the audit trail. */
   constructor(options: DialOptions & { readonly security?: DialSecurity | undefined; readonly request?: string | undefined }) {
     this.address = options.address;
     this.#clock = options.clock;
     this.#security = options.security;
     this.#isCounted = options.isCounted ?? false;
-    this.#meant = options.meant;
-    this.#request = options.request;
+    this.#target = options.target;
+    this.#requestId = options.request;
     this.#connection = this.#dial();
   }
 
@@ -125,7 +151,7 @@ export class GrpcChannel implements Channel {
         (error, response) => {
           options.signal?.removeEventListener('abort', onAbort);
           connection.ended();
-          if (error === null || isOfServer(error)) this.#silence.heard(this.#clock.nowMs());
+          if (error === null || isFromServer(error)) this.#silence.onReply(this.#clock.nowMs());
           else if (error.code === status.DEADLINE_EXCEEDED) this.unanswered(beganMs, beganMs + options.timeoutMs);
           if (error !== null) return reject(this.#toSeqError(error, options.signal, beganMs + options.timeoutMs));
           if (response === undefined) return reject(new SeqError('PROTOCOL', `${this.address} answered without a message`));
@@ -154,10 +180,10 @@ export class GrpcChannel implements Channel {
   }
 
   unanswered(sentMs: number, dueMs: number): void {
-    if (!this.#isClosed && this.#silence.missed(sentMs, dueMs, this.#clock.nowMs())) this.#replaceSilent();
+    if (!this.#isClosed && this.#silence.onTimeout(sentMs, dueMs, this.#clock.nowMs())) this.#replaceSilent();
   }
 
-  /** Streams do not count: they end when their owners like. */
+  /** The work in flight. Streams are excluded because they may stay open indefinitely. */
   get underWay(): UnderWay {
     const callCount = [this.#connection, ...this.#retired].reduce((sum, connection) => sum + connection.callCount, 0);
     return { channelCalls: callCount - this.#streamCount, formerConnections: this.#retired.size };
@@ -170,7 +196,10 @@ export class GrpcChannel implements Channel {
     this.#retired.clear();
   }
 
-  /** A stream holds its connection as a call does; 'status' comes once, whatever ends it. It outlives the call that opened it, and is nobody's. */
+  /**
+   * Opens a stream and keeps its connection open until 'status', which fires exactly once. The stream belongs to no
+   * span, because it outlives the call that opened it.
+   */
   #open<Stream extends { on(event: 'status', handle: () => void): unknown }>(open: () => Stream): Stream {
     const stream = this.#tracing === undefined ? open() : this.#tracing.within(undefined, open);
     const connection = this.#connection;
@@ -183,29 +212,29 @@ export class GrpcChannel implements Channel {
     return stream;
   }
 
-  /** `dueMs`: the end of the call's time. */
-  #toSeqError(error: ServiceError, signal: StopSignal | undefined, dueMs = Number.POSITIVE_INFINITY): SeqError {
+  /** `dueMs` is the deadline of the call. */
+  #toSeqError(error: ServiceError, signal: CancelSignal | undefined, dueMs = Number.POSITIVE_INFINITY): SeqError {
     if (signal?.aborted && error.code === status.CANCELLED) return abortedBy(signal, false);
-    this.#rebuildWhenStuck(patienceAt(this.#clock.nowMs(), dueMs));
-    const told = errorFromWire(error, this.address);
-    // The address is somebody else's now, or this connection leads to where it was: a new one looks the name up again.
-    if (told.misdirected !== undefined && !this.#isClosed) this.#rebuild();
-    return told;
+    this.#reconnectIfStuck(timeoutFactorAt(this.#clock.nowMs(), dueMs));
+    const converted = errorFromWire(error, this.address);
+    // The connection leads to the wrong node. A new connection resolves the host name again.
+    if (converted.misdirected !== undefined && !this.#isClosed) this.#reconnect();
+    return converted;
   }
 
-  /** Later calls get a connection of their own; those that wait in the old one keep it until they end. */
-  #rebuildWhenStuck(patience: number): void {
-    if (!this.#isClosed && this.#connection.isStuck(patience)) this.#replaceSilent();
+  /** Later calls use a new connection. Pending calls stay on the old one until they end. */
+  #reconnectIfStuck(timeoutFactor: number): void {
+    if (!this.#isClosed && this.#connection.isStuck(timeoutFactor)) this.#replaceSilent();
   }
 
-  /** A certificate that was replaced counts from the next call or stream on; what is under way ends where it began. */
+  /** Reconnects if the certificate was replaced. Calls in flight finish on the old connection. */
   #current(): Connection {
-    if (!this.#isClosed && this.#connection.context !== this.#security?.identity.context) this.#rebuild();
+    if (!this.#isClosed && this.#connection.context !== this.#security?.identity.context) this.#reconnect();
     return this.#connection;
   }
 
   #dial(): Connection {
-    const connectTimeoutMs = this.#silence.patienceMs(CONNECT_TIMEOUT_MS);
+    const connectTimeoutMs = this.#silence.timeoutMs(CONNECT_TIMEOUT_MS);
     return new Connection({ address: this.address, clock: this.#clock, context: this.#security?.identity.context, connectTimeoutMs });
   }
 
@@ -214,18 +243,18 @@ export class GrpcChannel implements Channel {
     if (caller !== undefined) metadata.set('traceparent', caller.traceparent);
     const token = this.#security?.token;
     if (token !== undefined) metadata.set('authorization', `Bearer ${token}`);
-    if (this.#meant !== undefined) setMeant(metadata, this.#meant());
+    if (this.#target !== undefined) setTarget(metadata, this.#target());
     if (this.#isCounted) metadata.set(COUNTED_HEADER, 'yes');
-    if (this.#request !== undefined) metadata.set(REQUEST_HEADER, this.#request);
+    if (this.#requestId !== undefined) metadata.set(REQUEST_HEADER, this.#requestId);
     return metadata;
   }
 
   #replaceSilent(): void {
-    this.#silence.renewed(this.#clock.nowMs());
-    this.#rebuild();
+    this.#silence.onReplaced(this.#clock.nowMs());
+    this.#reconnect();
   }
 
-  #rebuild(): void {
+  #reconnect(): void {
     const former = this.#connection;
     this.#connection = this.#dial();
     this.#retired.add(former);
@@ -237,37 +266,10 @@ export class GrpcChannel implements Channel {
   }
 }
 
-function abortedBy(signal: StopSignal, definite: boolean): SeqError {
-  return new SeqError('ABORTED', 'the call was aborted by its signal', { definite, ...optional('cause', signal.reason) });
-}
-
-const CHANNEL_OPTIONS: ChannelOptions = {
-  'grpc.keepalive_time_ms': 10_000,
-  'grpc.keepalive_timeout_ms': 5_000,
-  'grpc.keepalive_permit_without_calls': 1,
-  'grpc.initial_reconnect_backoff_ms': 50,
-  'grpc.max_reconnect_backoff_ms': 500,
-  'grpc.max_receive_message_length': 16 * 1024 * 1024,
-  // A name whose address has changed is looked up again with the next try; 30 s unless said otherwise.
-  'grpc.dns_min_time_between_resolutions_ms': 500,
-  'grpc.enable_retries': 0,
-  'grpc.enable_http_proxy': 0,
-  'grpc.enable_channelz': 0,
-  'grpc.service_config_disable_resolution': 1,
-  // Own subchannels, so that a channel that is dropped takes its stuck connection along.
-  'grpc.use_local_subchannel_pool': 1,
-};
-
-/** grpc-js has no connect timeout (grpc-node #2785): one that has been connecting for longer than this, in ms, is stuck. */
-export const CONNECT_TIMEOUT_MS = 1_000;
-
-/** What a connection to an address that is a number says in place of a name, for TLS has no place for numbers (RFC 6066, 3). */
-const NAMELESS = 'seqsvr.invalid';
-
-/** One grpc-js client: the calls it carries, and since when it has been connecting without a break. */
+/** Wraps one grpc-js client. Tracks its open calls and how long it has been connecting. */
 export class Connection {
   readonly client: Client;
-  /** What it began with. */
+  /** The TLS context that the connection was created with. */
   readonly context: SecureContext | undefined;
   readonly #clock: Clock;
   readonly #connectTimeoutMs: number;
@@ -275,7 +277,7 @@ export class Connection {
   #connectingSinceMs: number | undefined;
   #onIdle: (() => void) | undefined;
 
-  /** `context`: undefined for a plain connection. `connectTimeoutMs`: connecting without a break for so long, it is stuck. */
+  /** `context` is `undefined` for plaintext. */
   constructor(options: {
     readonly address: string;
     readonly clock: Clock;
@@ -287,33 +289,33 @@ export class Connection {
     this.#connectTimeoutMs = options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
     this.context = context;
     const host = splitAddress(address).host.replace(/^\[(.*)\]$/, '$1');
-    const named = context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': NAMELESS };
+    const named = context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
     this.client = new Client(targetOf(address, host), closingSilentSockets(credentialsOf(host, context)), { ...CHANNEL_OPTIONS, ...named });
     this.#watch();
   }
 
-  /** `patience`: how many times its time to connect it has. */
-  isStuck(patience = 1): boolean {
-    return this.#connectingSinceMs !== undefined && this.#clock.nowMs() - this.#connectingSinceMs >= this.#connectTimeoutMs * patience;
+  /** Whether the client has been connecting continuously for `timeoutFactor` times the connect timeout. */
+  isStuck(timeoutFactor = 1): boolean {
+    return this.#connectingSinceMs !== undefined && this.#clock.nowMs() - this.#connectingSinceMs >= this.#connectTimeoutMs * timeoutFactor;
   }
 
-  /** Calls and streams that have not ended. */
+  /** The number of open calls and streams. */
   get callCount(): number {
     return this.#callCount;
   }
 
-  /** A call or a stream begins. */
+  /** Records the start of a call or stream. */
   began(): void {
     this.#callCount++;
   }
 
-  /** It ended, whatever came of it. */
+  /** Records the end of a call or stream, whatever its outcome. */
   ended(): void {
     this.#callCount--;
     if (this.#callCount === 0) this.#onIdle?.();
   }
 
-  /** Closes once the last call has ended: one that still waits here may yet be answered. Then calls `onClosed`. */
+  /** Closes after the last call has ended, since pending calls may still succeed. Then calls `onClosed`. */
   retire(onClosed: () => void): void {
     this.#onIdle = () => {
       this.#onIdle = undefined;
@@ -323,12 +325,12 @@ export class Connection {
     if (this.#callCount === 0) this.#onIdle();
   }
 
-  /** Cuts the calls that wait for the connection; those on the wire may end. */
+  /** Fails the calls that are waiting to connect. Calls that were already sent may complete. */
   close(): void {
     this.client.close();
   }
 
-  /** Follows the state for as long as the client lives: a state that was only read now and then says nothing of "without a break". */
+  /** Observes every state change, because polling could not show that the client was connecting continuously. */
   #watch(): void {
     const channel = this.client.getChannel();
     const state = channel.getConnectivityState(false);
@@ -338,7 +340,11 @@ export class Connection {
   }
 }
 
-/** An address that is a number is named as one: what looks names up costs much more than a connection, for each of them. */
+function abortedBy(signal: CancelSignal, definite: boolean): SeqError {
+  return new SeqError('ABORTED', 'the call was aborted by its signal', { definite, ...optional('cause', signal.reason) });
+}
+
+/** Marks IP addresses as such to bypass the DNS resolver, which costs much more than the connection itself. */
 function targetOf(address: string, host: string): string {
   const family = isIP(host);
   return family === 0 ? address : `ipv${family}:${address}`;
@@ -346,6 +352,6 @@ function targetOf(address: string, host: string): string {
 
 function credentialsOf(host: string, context: SecureContext | undefined): ChannelCredentials {
   if (context === undefined) return credentials.createInsecure();
-  // Against the address that was dialled, whatever name stands in the handshake.
+  // Verify the certificate against the dialed host, not the server name in the handshake.
   return credentials.createFromSecureContext(context, { checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate) });
 }

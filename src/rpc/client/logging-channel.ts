@@ -3,39 +3,39 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
-import type { Wire } from '../transport.js';
+import type { Transport } from '../transport.js';
 import type { CallOptions, Channel, StreamError } from './channel.js';
 
-/** A call that is over, or a stream that was opened. */
-export interface ToldCall {
+/** A completed call or an opened stream. */
+export interface LoggedCall {
   readonly address: string;
-  /** Its path on the wire. */
+  /** The gRPC path. */
   readonly method: string;
-  /** 'OK', 'opened' for a stream, or the code of its error. */
+  /** 'OK', an error code, or 'opened' for a stream. */
   readonly outcome: string;
   readonly tookMs: number;
 }
 
-/** The same wire, and somebody hears of every call that is made through it. */
-export function toldWire(wire: Wire, tell: Observer<ToldCall>): Wire {
-  return { ...wire, channel: (options) => new ToldChannel(wire.channel(options), options.clock, tell) };
+/** Wraps a transport so that every call is reported to `log`. */
+export function withCallLogging(transport: Transport, log: Observer<LoggedCall>): Transport {
+  return { ...transport, channel: (options) => new LoggingChannel(transport.channel(options), options.clock, log) };
 }
 
-class ToldChannel implements Channel {
+class LoggingChannel implements Channel {
   readonly address: string;
   readonly #channel: Channel;
   readonly #clock: Clock;
-  readonly #tell: Observer<ToldCall>;
+  readonly #log: Observer<LoggedCall>;
 
-  constructor(channel: Channel, clock: Clock, tell: Observer<ToldCall>) {
+  constructor(channel: Channel, clock: Clock, log: Observer<LoggedCall>) {
     this.address = channel.address;
     this.#channel = channel;
     this.#clock = clock;
-    this.#tell = tell;
+    this.#log = log;
   }
 
   async call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request, options: CallOptions): Promise<Response> {
-    const begunMs = this.#clock.nowMs();
+    const startedMs = this.#clock.nowMs();
     let outcome = 'OK';
     try {
       return await this.#channel.call(method, request, options);
@@ -43,7 +43,7 @@ class ToldChannel implements Channel {
       outcome = SeqError.is(error) ? error.code : 'bug';
       throw error;
     } finally {
-      this.#tell({ address: this.address, method: method.path, outcome, tookMs: this.#clock.nowMs() - begunMs });
+      this.#log({ address: this.address, method: method.path, outcome, tookMs: this.#clock.nowMs() - startedMs });
     }
   }
 
@@ -74,6 +74,6 @@ class ToldChannel implements Channel {
   }
 
   #opened(method: string): void {
-    this.#tell({ address: this.address, method, outcome: 'opened', tookMs: 0 });
+    this.#log({ address: this.address, method, outcome: 'opened', tookMs: 0 });
   }
 }

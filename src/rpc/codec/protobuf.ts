@@ -1,26 +1,36 @@
-/** Fields of proto3 for codecs that are written by hand: numbers are plain ones, up to 2^53-1, and tags have one byte. */
+import { SeqError } from '../../base/errors.js';
 
-/** Bits of one byte of a varint that count, and the bit that says that more follow. */
-const LOW_BITS = 0x7f;
-const MORE = 0x80;
+/** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1, and tags have one byte. */
 
-/** Writes from the end of its room to the start: what is inside comes first, so that its length is known. A field that is 0 is left out. */
+/** The payload bits and the continuation bit of a varint byte. */
+const PAYLOAD_BITS = 0x7f;
+export const CONTINUATION_BIT = 0x80;
+
+/** The tag of a varint field. */
+export const varint = (field: number): number => field << 3;
+/** The tag of a length-delimited field: a nested message, bytes, or a packed column. */
+export const nested = (field: number): number => (field << 3) | 2;
+
+/**
+ * Writes a message backwards, so that the length of a nested message is known when its header is written. Omits fields
+ * that are 0.
+ */
 export class WireWriter {
-  readonly #room: Buffer;
+  readonly #buffer: Buffer;
   #at: number;
 
-  /** `roomBytes`: no less than what will be written. */
-  constructor(roomBytes: number) {
-    this.#room = Buffer.allocUnsafe(roomBytes);
-    this.#at = roomBytes;
+  /** `capacityBytes` must be at least the size of the message. */
+  constructor(capacityBytes: number) {
+    this.#buffer = Buffer.allocUnsafe(capacityBytes);
+    this.#at = capacityBytes;
   }
 
-  /** Where the next byte will end. */
+  /** The offset at which the written bytes begin. */
   get at(): number {
     return this.#at;
   }
 
-  /** Leaves bytes that somebody else fills. */
+  /** Reserves bytes for the caller to fill in later. */
   skip(bytes: number): void {
     this.#at -= bytes;
   }
@@ -28,58 +38,61 @@ export class WireWriter {
   number(tag: number, value: number): void {
     if (value === 0) return;
     this.#varint(value);
-    this.#room[--this.#at] = tag;
+    this.#buffer[--this.#at] = tag;
   }
 
-  /** Fields that somebody else has written. */
+  /** Copies fields that are already encoded. */
   append(fields: Uint8Array): void {
     this.#at -= fields.length;
-    this.#room.set(fields, this.#at);
+    this.#buffer.set(fields, this.#at);
   }
 
   bytes(tag: number, data: Uint8Array): void {
     this.#at -= data.length;
-    this.#room.set(data, this.#at);
+    this.#buffer.set(data, this.#at);
     this.#varint(data.length);
-    this.#room[--this.#at] = tag;
+    this.#buffer[--this.#at] = tag;
   }
 
-  /** Everything up to `end` is a message inside. */
+  /** Writes the header that turns the bytes up to `end` into a nested message. */
   length(tag: number, end: number): void {
     this.#varint(end - this.#at);
-    this.#room[--this.#at] = tag;
+    this.#buffer[--this.#at] = tag;
   }
 
   written(): Buffer {
-    return this.#room.subarray(this.#at);
+    return this.#buffer.subarray(this.#at);
   }
 
   #varint(value: number): void {
-    const room = this.#room;
-    if (value < MORE) {
-      room[--this.#at] = value;
+    const buffer = this.#buffer;
+    if (value < CONTINUATION_BIT) {
+      buffer[--this.#at] = value;
       return;
     }
     let at = this.#at - sizeOf(value);
     this.#at = at;
     let left = value;
-    for (; left >= MORE; left = Math.floor(left / MORE)) room[at++] = (left % MORE) | MORE;
-    room[at] = left;
+    for (; left >= CONTINUATION_BIT; left = Math.floor(left / CONTINUATION_BIT)) buffer[at++] = (left % CONTINUATION_BIT) | CONTINUATION_BIT;
+    buffer[at] = left;
   }
 }
 
 function sizeOf(value: number): number {
   let size = 1;
-  for (let left = value; left >= MORE; left = Math.floor(left / MORE)) size += 1;
+  for (let left = value; left >= CONTINUATION_BIT; left = Math.floor(left / CONTINUATION_BIT)) size += 1;
   return size;
 }
 
-/** Reads fields in the order of their numbers, each once. What is not written so makes it unsound, and what it reads then means nothing. */
+/**
+ * Reads each field once, in field-number order. Any other layout invalidates the cursor, and the values that it
+ * returned must then be discarded.
+ */
 export class WireCursor {
   readonly end: number;
   readonly #bytes: Buffer;
   #at = 0;
-  #isSound = true;
+  #isValid = true;
 
   constructor(bytes: Buffer, end: number) {
     this.#bytes = bytes;
@@ -90,8 +103,8 @@ export class WireCursor {
     return this.#at;
   }
 
-  get isSound(): boolean {
-    return this.#isSound;
+  get isValid(): boolean {
+    return this.#isValid;
   }
 
   /** The tag of the next field. */
@@ -99,14 +112,14 @@ export class WireCursor {
     return this.#bytes[this.#at] ?? 0;
   }
 
-  /** 0 when the next field is another one. */
+  /** Reads a varint field. Returns 0 if the next field has another tag. */
   number(tag: number): number {
     if (this.#bytes[this.#at] !== tag) return 0;
     this.#at += 1;
     return this.#varint();
   }
 
-  /** Goes into the message that must come next; returns where it ends, NaN when another field comes or it does not end within the bytes. */
+  /** Enters a nested message and returns its end offset. Returns NaN if the tag differs or the message is truncated. */
   enter(tag: number): number {
     if (this.#bytes[this.#at] !== tag) return Number.NaN;
     this.#at += 1;
@@ -114,17 +127,20 @@ export class WireCursor {
     return end <= this.end ? end : Number.NaN;
   }
 
-  /** Goes on at `end`, which enter() gave. */
+  /** Skips to `end`, as returned by enter(). */
   leave(end: number): void {
     this.#at = end;
   }
 
-  /** A message inside, which enter() said ends at `end`, must have been read whole. */
+  /** Invalidates the cursor unless the nested message that ends at `end` was read completely. */
   mustEndAt(end: number): void {
-    if (this.#at !== end) this.#isSound = false;
+    if (this.#at !== end) this.#isValid = false;
   }
 
-  /** A copy: what it came in may be large, and is not to stay for the sake of a few bytes. Undefined: another field comes. */
+  /**
+   * Reads a bytes field, or returns `undefined` if the next field has another tag. The result is a copy, so that it
+   * does not retain a large receive buffer.
+   */
   bytes(tag: number): Buffer | undefined {
     const end = this.enter(tag);
     if (Number.isNaN(end)) return undefined;
@@ -135,24 +151,24 @@ export class WireCursor {
   }
 
   #varint(): number {
-    let byte = this.#bytes[this.#at++] ?? MORE;
-    if (byte < MORE) return byte;
-    let value = byte & LOW_BITS;
-    for (let scale = MORE; scale < Number.MAX_SAFE_INTEGER; scale *= MORE) {
-      byte = this.#bytes[this.#at++] ?? MORE;
-      value += (byte & LOW_BITS) * scale;
-      if (byte >= MORE) continue;
+    let byte = this.#bytes[this.#at++] ?? CONTINUATION_BIT;
+    if (byte < CONTINUATION_BIT) return byte;
+    let value = byte & PAYLOAD_BITS;
+    for (let scale = CONTINUATION_BIT; scale < Number.MAX_SAFE_INTEGER; scale *= CONTINUATION_BIT) {
+      byte = this.#bytes[this.#at++] ?? CONTINUATION_BIT;
+      value += (byte & PAYLOAD_BITS) * scale;
+      if (byte >= CONTINUATION_BIT) continue;
       if (value <= Number.MAX_SAFE_INTEGER) return value;
       break;
     }
-    this.#isSound = false;
+    this.#isValid = false;
     return Number.NaN;
   }
 }
 
 /**
- * Values of fixed width (fixed64, fixed32) of one message, side by side, read where they lie in what was received. Halves of 32 bits,
- * for a bigint for each of them would cost more than everything else that is done with it.
+ * A packed fixed32 or fixed64 field, read directly from the receive buffer. Values are read in 32-bit parts, because a
+ * bigint would cost more than all other work on a value.
  */
 export class Column {
   readonly length: number;
@@ -167,7 +183,7 @@ export class Column {
     this.#width = width;
   }
 
-  /** The low 32 bits, or a fixed32 itself: unsigned. */
+  /** The low 32 bits of a fixed64, or a whole fixed32, unsigned. */
   low(index: number): number {
     return this.#view.getUint32(this.#at + index * this.#width, true);
   }
@@ -177,19 +193,19 @@ export class Column {
     return this.#view.getUint32(this.#at + index * this.#width + 4, true);
   }
 
-  /** All of a fixed64, for what is seldom done. */
+  /** A whole fixed64. Use it only on slow paths. */
   big(index: number): bigint {
     return this.#view.getBigUint64(this.#at + index * this.#width, true);
   }
 }
 
-/** What place() says beyond the last one: above every place. */
-const NO_PLACE = 2 ** 30;
+/** A sentinel greater than every operation index. */
+const NO_OPERATION = 2 ** 30;
 
-/** Values for some operations of a message, or for all: a column of values, and one of the places that they are for, ascending. */
+/** Values for some or all operations of a frame. */
 export class SparseColumn {
   readonly values: Column;
-  /** Undefined: one value for each place. */
+  /** The operation index of each value, ascending, or `undefined` if every operation has a value. */
   readonly places: Column | undefined;
 
   constructor(values: Column, places: Column | undefined) {
@@ -197,33 +213,33 @@ export class SparseColumn {
     this.places = places;
   }
 
-  /** What the value at `index` is for. */
-  place(index: number): number {
-    if (index >= this.values.length) return NO_PLACE;
+  /** The operation that the value at `index` belongs to, or NO_OPERATION past the last value. */
+  operationAt(index: number): number {
+    if (index >= this.values.length) return NO_OPERATION;
     return this.places === undefined ? index : this.places.low(index);
   }
 
-  /** Where the value for `place` is; -1: it has none. */
-  indexOf(place: number): number {
+  /** The index of an operation's value, or -1 if it has none. */
+  indexOf(opIndex: number): number {
     let from = 0;
     let end = this.values.length;
     while (from < end) {
       const middle = (from + end) >>> 1;
-      if (this.place(middle) < place) from = middle + 1;
+      if (this.operationAt(middle) < opIndex) from = middle + 1;
       else end = middle;
     }
-    return this.place(from) === place ? from : -1;
+    return this.operationAt(from) === opIndex ? from : -1;
   }
 
-  /** The fixed64 for `place`; 0: it has none. */
-  bigFor(place: number): bigint {
-    const index = this.indexOf(place);
+  /** The fixed64 value of an operation, or 0 if it has none. */
+  bigFor(opIndex: number): bigint {
+    const index = this.indexOf(opIndex);
     return index < 0 ? 0n : this.values.big(index);
   }
 }
 
-/** Where a column is written before it is known how long it becomes; used again and again. */
-export class ColumnRoom {
+/** A reusable buffer for building a column whose length is not known yet. */
+export class ColumnBuffer {
   readonly width: 4 | 8;
   readonly #bytes: Buffer;
   readonly #view: DataView;
@@ -234,19 +250,19 @@ export class ColumnRoom {
     this.#view = viewOf(this.#bytes);
   }
 
-  /** `high`: of a fixed64. */
+  /** `high` is used only for a fixed64. */
   put(index: number, low: number, high = 0): void {
     const at = index * this.width;
     this.#view.setUint32(at, low, true);
     if (this.width === 8) this.#view.setUint32(at + 4, high, true);
   }
 
-  /** The first values as they travel; they change with the next put(). */
+  /** The first `length` values as encoded bytes. The result is a view that put() overwrites. */
   first(length: number): Buffer {
     return this.#bytes.subarray(0, length * this.width);
   }
 
-  /** The first values, to be read; they change with the next put(). */
+  /** The first `length` values as a Column. The result is a view that put() overwrites. */
   column(length: number): Column {
     return new Column(this.#view, { at: 0, length, width: this.width });
   }
@@ -254,4 +270,13 @@ export class ColumnRoom {
 
 export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}
+
+/** The serializer and deserializer of a method whose users handle the encoding themselves. */
+export function asIs(bytes: Buffer): Buffer {
+  return bytes;
+}
+
+export function protocolError(message: string): SeqError {
+  return new SeqError('PROTOCOL', message);
 }

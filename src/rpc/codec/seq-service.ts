@@ -3,49 +3,47 @@ import { SeqError } from '../../base/errors.js';
 import { RoutingTable } from '../gen/seqsvr/v1/common.js';
 import { NextManyRequest, NextManyResponse, SeqServiceService } from '../gen/seqsvr/v1/seq.js';
 import { UIDS_PER_REQUEST_MAX } from '../limits.js';
-import { WireWriter } from './protobuf.js';
+import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.js';
 
-/** A uid or a floor takes ten bytes at most, and each may come with a tag of its own; the rest is versions. */
+/** A uid or floor takes at most ten bytes plus a tag. The remainder is for the versions. */
 const BATCH_BYTES_MAX = UIDS_PER_REQUEST_MAX * 2 * 11 + 256;
-/** Numbers in the largest batch: its uids, its floors, and a tag for each. */
-const BATCH_NUMBERS_MAX = UIDS_PER_REQUEST_MAX * 2 * 2 + 64;
-/** The last byte of each number is below it. */
-const MORE = 0x80;
+/** The varints in the largest batch: its uids, its floors, and a tag for each. */
+const BATCH_VARINTS_MAX = UIDS_PER_REQUEST_MAX * 2 * 2 + 64;
+
+/** Maximum size of a tag and a length. */
+const HEAD_BYTES_MAX = 8;
 
 /**
- * NextMany as a server has it. A request that is too long arrives as the error that says so, for to decode it would take much longer than to send it. The
- * response comes encoded, in parts: see encodeBatch().
+ * The NextMany method for servers. An oversized request is delivered as a SeqError without being decoded, because
+ * decoding costs much more than sending. The handler encodes the response with encodeBatch().
  */
 export const nextManyCall = {
   ...SeqServiceService.nextMany,
   requestDeserialize: (bytes: Buffer): NextManyRequest | SeqError => tooLong(bytes) ?? NextManyRequest.decode(bytes),
-  responseSerialize: (bytes: Buffer): Buffer => bytes,
+  responseSerialize: asIs,
 };
 
-/** Some fields of a response. Parts that follow each other are one response, with the items of all. */
+/** Encodes part of a response. Concatenated parts form one response that contains all their items. */
 export function encodeBatch({ routing, ...fields }: Partial<NextManyResponse>): Uint8Array {
   const rest = NextManyResponse.encode({ items: [], routing: undefined, routingDelta: undefined, ...fields }).finish();
   return routing === undefined ? rest : Buffer.concat([rest, tableField(2, routing)]);
 }
 
-/** Exact counts are for whoever has it decoded. */
+/** A cheap size check that counts the final bytes of varints. The handler checks the exact count after decoding. */
 function tooLong(bytes: Buffer): SeqError | undefined {
-  let numberCount = 0;
-  if (bytes.length <= BATCH_BYTES_MAX) for (let at = 0; at < bytes.length; at++) if ((bytes[at] ?? 0) < MORE) numberCount += 1;
-  if (bytes.length <= BATCH_BYTES_MAX && numberCount <= BATCH_NUMBERS_MAX) return undefined;
+  let varintCount = 0;
+  if (bytes.length <= BATCH_BYTES_MAX) for (let at = 0; at < bytes.length; at++) if ((bytes[at] ?? 0) < CONTINUATION_BIT) varintCount += 1;
+  if (bytes.length <= BATCH_BYTES_MAX && varintCount <= BATCH_VARINTS_MAX) return undefined;
   return new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} uids, and one of ${bytes.length} bytes has more`);
 }
 
-/** A tag and a length, in bytes, at most. */
-const HEAD_BYTES_MAX = 8;
-
 /**
- * Tables as they were last sent. One of a large cluster takes a ms to encode and more, and everybody asks for it at once: callers after an owner went, and
- * whoever wants to keep a node busy with requests of a few bytes.
+ * Caches encoded routing tables. A large table takes a millisecond or more to encode. All clients request it at once
+ * after an owner fails, and an abusive client could request it with a few bytes.
  */
 const encoded = new WeakMap<RoutingTable, Uint8Array>();
 
-/** A table as a field of a response. `field`: its number there, at most 15. */
+/** Encodes a routing table as field number `field` (at most 15) of a response. */
 export function tableField(field: number, table: RoutingTable): Uint8Array {
   let bytes = encoded.get(table);
   if (bytes === undefined) {
@@ -53,12 +51,12 @@ export function tableField(field: number, table: RoutingTable): Uint8Array {
     encoded.set(table, bytes);
   }
   const writer = new WireWriter(bytes.length + HEAD_BYTES_MAX);
-  writer.bytes((field << 3) | 2, bytes);
+  writer.bytes(nested(field), bytes);
   return writer.written();
 }
 
-/** The same call, whose responses may bring a table in this field. */
-export function bringingTables<Request, Response extends { readonly routing?: RoutingTable | undefined }>(
+/** Wraps a method so that the routing table in field number `field` of its responses uses the cached encoding. */
+export function withRoutingTable<Request, Response extends { readonly routing?: RoutingTable | undefined }>(
   call: MethodDefinition<Request, Response>,
   field: number,
 ): MethodDefinition<Request, Response> {

@@ -10,255 +10,255 @@ import type { Clock } from '../../base/clock.js';
 import type { Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { ACCESS, authorize, authorizeRequest, type Principal } from '../auth/access.js';
-import { type AuditEvent, requestNameOf, summaryOf, whoIs } from '../auth/audit.js';
+import { type AuditEvent, REQUEST_HEADER, requestIdOf, summaryOf, callerFields } from '../auth/audit.js';
 import type { Authenticator, CallerContext } from '../auth/authenticator.js';
-import { REQUEST_HEADER } from '../client/channel.js';
 import { errorToWire } from '../status.js';
-import type { RemoteEnd } from './connection-limiter.js';
+import type { PeerAddress } from './connection-limiter.js';
 import { encodingOf, readMessagesWith } from './grpc-internals.js';
-import { Intake, MessageReader } from './message-reader.js';
-import { type CallFigures, MethodFigures } from './method-stats.js';
+import { ReceiveBudget, MessageReader } from './message-reader.js';
+import { type CallStats, MethodStats } from './method-stats.js';
 
-/** Calls and streams of one server that are open at the same time, whoever made them. */
-export const CALLS_OPEN_MAX = 10_000;
+/** Maximum open calls and streams per server. */
+const CALLS_OPEN_MAX = 10_000;
 /**
- * Of these, calls from one address of the network: many callers may stand behind one, each with a stream, but never all that there is room for. Each may
- * hold 64 KiB that nobody has read yet.
+ * Maximum open calls from one address. Many clients may share an address, but it must not take the whole capacity. Each
+ * call may buffer 64 KiB of unread data.
  */
-export const CALLS_OF_ONE_MAX = 2_048;
-/** Of these, calls whose request has not come whole. Beyond it the one that has taken longest is ended: a request comes with its headers, or soon after. */
+export const CALLS_PER_ADDRESS_MAX = 2_048;
+/**
+ * Maximum calls whose request is incomplete. Above it, the oldest is ended; real clients send the request right after
+ * the headers.
+ */
 export const UNFINISHED_MAX = 256;
-/** How long a request may take to come, in ms. */
+/** How long a request may take to arrive. */
 export const REQUEST_MAX_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
 
-/** What a client may send, as gRPC says it; grpc-js would say that it takes more. */
+/** Advertises that compression is not supported. By default grpc-js would advertise that it is. */
 const ACCEPT_HEADER = 'grpc-accept-encoding';
 const ACCEPTED = new Metadata();
 ACCEPTED.set(ACCEPT_HEADER, 'identity');
 
-type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
-type Status = Parameters<ServerInterceptingCallInterface['sendStatus']>[0];
+export type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
+export type Status = Parameters<ServerInterceptingCallInterface['sendStatus']>[0];
 
 /**
- * Bounds what open calls hold. grpc-js gives a call memory when its headers come and waits for the request for ever, so that headers alone fill
- * a server; here calls are counted, and a request that does not come ends its call.
+ * A gRPC interceptor that limits, authorizes and audits calls. grpc-js allocates memory when a call's headers arrive
+ * and waits for the request forever, so headers alone could exhaust a server. The limiter counts open calls and ends
+ * those whose request does not arrive.
  */
-export class CallGate {
-  readonly figures: CallFigures = { openCount: 0, refusedCount: 0, unfinishedCount: 0, compressedCount: 0, deniedCount: 0 };
+export class CallLimiter {
+  readonly stats: CallStats = { openCount: 0, refusedCount: 0, unfinishedCount: 0, compressedCount: 0, deniedCount: 0 };
   readonly #clock: Clock;
   readonly #authenticator: Authenticator | undefined;
   readonly audit: Observer<AuditEvent> | undefined;
-  /** In the order in which they came. */
-  readonly #unfinished = new Map<GatedCall, /** When it came. */ number>();
-  /** Open calls by address. */
-  readonly #countOf = new Map<string, number>();
-  /** Undefined: there was nothing to sweep the last time. */
+  /** The calls that are waiting for their request, with their start times, oldest first. */
+  readonly #unfinished = new Map<LimitedCall, number>();
+  readonly #countByAddress = new Map<string, number>();
+  /** `undefined` if no sweep is scheduled. */
   #stopSweeping: (() => void) | undefined;
-  /** By path. Only a method that is served gets here, so there are no more. */
-  readonly #methods = new Map<string, MethodFigures>();
+  /** Stats by gRPC path. The map is bounded because only served methods reach the interceptor. */
+  readonly #methods = new Map<string, MethodStats>();
 
-  readonly #blame: (end: RemoteEnd) => void;
-  /** Undefined: grpc-js reads messages by itself. */
-  readonly #intake: Intake | undefined;
+  readonly #penalize: (peer: PeerAddress) => void;
+  /** `undefined` if grpc-js uses its own message decoder. */
+  readonly #budget: ReceiveBudget | undefined;
 
   /**
-   * `definitions`: of what the server serves. `blame` hears of each call that ended before its request was here: it could not be read, was too
-   * large, or was taken back. `authenticator`: undefined where everybody may call everything. `audit` hears of
-   * every call whose rule says so (access.ts), denied ones included. `messageBytesMax`: of one message. `isPlain`: nothing is known of a call but what
-   * grpc-js documents.
+   * `penalize` is called for each call whose request was malformed, too large, or cancelled before it arrived.
+   * `authenticator` is `undefined` if authentication is disabled.
+   * `audit` receives every call of an audited method (access.ts), including denied calls.
+   * `isPublicApiOnly` is set if the internals of grpc-js are unavailable.
    */
   constructor(options: {
     readonly messageBytesMax: number;
-    readonly isPlain: boolean;
+    readonly isPublicApiOnly: boolean;
     readonly clock: Clock;
     readonly definitions: readonly ServiceDefinition[];
-    readonly blame: (end: RemoteEnd) => void;
+    readonly penalize: (peer: PeerAddress) => void;
     readonly authenticator: Authenticator | undefined;
     readonly audit: Observer<AuditEvent> | undefined;
   }) {
-    const { clock, definitions, blame, authenticator, audit } = options;
+    const { clock, definitions, penalize, authenticator, audit } = options;
     this.#clock = clock;
-    this.#intake = options.isPlain ? undefined : new Intake(options.messageBytesMax);
-    this.#blame = blame;
+    this.#budget = options.isPublicApiOnly ? undefined : new ReceiveBudget(options.messageBytesMax);
+    this.#penalize = penalize;
     this.#authenticator = authenticator;
     this.audit = audit;
     for (const definition of definitions)
-      for (const method of Object.values(definition)) this.#methods.set(method.path, new MethodFigures(method.path, method));
+      for (const method of Object.values(definition)) this.#methods.set(method.path, new MethodStats(method.path, method));
   }
 
   readonly interceptor: ServerInterceptor = (method, call) =>
-    new GatedCall({ call, gate: this, figures: this.#figuresOf(method), clock: this.#clock, method });
+    new LimitedCall({ call, limiter: this, stats: this.#statsOf(method), clock: this.#clock, method });
 
-  /** Live. */
-  get methods(): readonly MethodFigures[] {
+  /** The live stats objects, not copies. */
+  get methods(): readonly MethodStats[] {
     return [...this.#methods.values()];
   }
 
-  /** Streams do not count: they end when their callers like. */
+  /** The work in flight. Streams are excluded because they may stay open indefinitely. */
   get underWay(): UnderWay {
     const streamCount = this.methods.reduce((sum, { type, openCount }) => sum + (type === 'unary' ? 0 : openCount), 0);
-    const countOfAddresses = [...this.#countOf.values()].reduce((sum, count) => sum + count, 0);
+    const countOfAddresses = [...this.#countByAddress.values()].reduce((sum, count) => sum + count, 0);
     return {
-      calls: this.figures.openCount - streamCount,
+      calls: this.stats.openCount - streamCount,
       callsOfAddresses: countOfAddresses - streamCount,
       unfinishedRequests: this.#unfinished.size,
-      requestBytes: this.#intake?.heldBytes ?? 0,
+      requestBytes: this.#budget?.heldBytes ?? 0,
     };
   }
 
   close(): void {
     this.#stopSweeping?.();
-    // No timer begins after it, whatever call still comes.
+    // A non-empty value keeps late calls from starting another timer.
     this.#stopSweeping = () => undefined;
   }
 
-  /** False: there are too many. */
-  opened(call: GatedCall): boolean {
+  /** Counts a new call. Returns false if it exceeds a limit. */
+  onOpened(call: LimitedCall): boolean {
     const from = call.getConnectionInfo().remoteAddress ?? '';
-    const ofOne = (this.#countOf.get(from) ?? 0) + 1;
-    this.#countOf.set(from, ofOne);
-    this.figures.openCount += 1;
-    if (this.figures.openCount > CALLS_OPEN_MAX || ofOne > CALLS_OF_ONE_MAX) {
-      this.figures.refusedCount += 1;
+    const addressCount = (this.#countByAddress.get(from) ?? 0) + 1;
+    this.#countByAddress.set(from, addressCount);
+    this.stats.openCount += 1;
+    if (this.stats.openCount > CALLS_OPEN_MAX || addressCount > CALLS_PER_ADDRESS_MAX) {
+      this.stats.refusedCount += 1;
       return false;
     }
     this.#unfinished.set(call, call.startedMs);
     this.#stopSweeping ??= this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
-    if (this.#unfinished.size > UNFINISHED_MAX) this.#endOldest(`${UNFINISHED_MAX} requests of calls are not here yet`);
+    if (this.#unfinished.size > UNFINISHED_MAX) this.#endOldest(`more than ${UNFINISHED_MAX} calls are waiting for their request`);
     return true;
   }
 
-  /** Why its caller may not make it; undefined: they may. Once for a call or a stream, never for what travels in it. */
-  refusalOf(call: GatedCall, metadata: Metadata): Status | undefined {
+  /** Authorizes a call or stream once, at its start. Returns the status to reject it with, or `undefined`. */
+  refusalOf(call: LimitedCall, metadata: Metadata): Status | undefined {
     if (this.#authenticator === undefined) return undefined;
     const [authorization] = metadata.get('authorization');
     const certificate = call.getAuthContext().sslPeerCertificate;
     try {
-      // Known also when it is refused: the audit trail says who tried.
+      // Set the principal first, so that the audit trail names a denied caller too.
       call.principal = this.#authenticator.identify({ certificate, authorization: authorization?.toString() });
       authorize(call.method, call.principal);
       return undefined;
     } catch (error) {
-      this.figures.deniedCount += 1;
-      // Nobody is to blame for a request that was not waited for.
+      this.stats.deniedCount += 1;
+      // The server no longer waits for the request, so its absence must not be penalized.
       this.#unfinished.delete(call);
       return errorToWire(error);
     }
   }
 
-  /** Why the caller may not ask for this; undefined: they may. */
-  refusalOfRequest({ method, principal }: GatedCall, request: unknown): Status | undefined {
+  /** Authorizes the content of a request. Returns the status to reject it with, or `undefined`. */
+  refusalOfRequest({ method, principal }: LimitedCall, request: unknown): Status | undefined {
     try {
       authorizeRequest(method, principal, request);
       return undefined;
     } catch (error) {
-      this.figures.deniedCount += 1;
+      this.stats.deniedCount += 1;
       return errorToWire(error);
     }
   }
 
-  /** Its request is here, or the first message of its stream. */
-  heard(call: GatedCall): void {
+  /** Records that the request, or the first message of a stream, has arrived. */
+  onRequest(call: LimitedCall): void {
     this.#unfinished.delete(call);
   }
 
-  over(call: GatedCall): void {
-    const end = call.getConnectionInfo();
-    const from = end.remoteAddress ?? '';
-    const left = (this.#countOf.get(from) ?? 0) - 1;
-    if (left > 0) this.#countOf.set(from, left);
-    else this.#countOf.delete(from);
-    this.figures.openCount -= 1;
-    if (this.#unfinished.delete(call)) this.#blame(end);
+  onClosed(call: LimitedCall): void {
+    const peer = call.getConnectionInfo();
+    const from = peer.remoteAddress ?? '';
+    const left = (this.#countByAddress.get(from) ?? 0) - 1;
+    if (left > 0) this.#countByAddress.set(from, left);
+    else this.#countByAddress.delete(from);
+    this.stats.openCount -= 1;
+    if (this.#unfinished.delete(call)) this.#penalize(peer);
   }
 
-  /** What the messages of a call are read with. Undefined: grpc-js' own. */
-  readerOf(call: GatedCall): MessageReader | undefined {
-    return this.#intake && new MessageReader(this.#intake, (why) => this.#endUnfinished(call, why));
+  /** Creates the message reader of a call. Returns `undefined` if grpc-js uses its own. */
+  readerOf(call: LimitedCall): MessageReader | undefined {
+    return this.#budget && new MessageReader(this.#budget, (reason) => this.#endUnfinished(call, reason));
   }
 
-  /** A stream was ended because of what it said. */
-  misused(call: GatedCall): void {
-    this.#blame(call.getConnectionInfo());
+  /** Penalizes the caller of a stream that was ended for a protocol violation. */
+  onViolation(call: LimitedCall): void {
+    this.#penalize(call.getConnectionInfo());
   }
 
-  #figuresOf(method: Parameters<ServerInterceptor>[0]): MethodFigures {
+  #statsOf(method: Parameters<ServerInterceptor>[0]): MethodStats {
     const known = this.#methods.get(method.path);
     if (known !== undefined) return known;
-    const figures = new MethodFigures(method.path, method);
-    this.#methods.set(method.path, figures);
-    return figures;
+    const stats = new MethodStats(method.path, method);
+    this.#methods.set(method.path, stats);
+    return stats;
   }
 
   #sweep(): void {
     const dueMs = this.#clock.nowMs() - REQUEST_MAX_MS;
-    for (const cameMs of this.#unfinished.values()) {
-      if (cameMs > dueMs) break;
+    for (const startedMs of this.#unfinished.values()) {
+      if (startedMs > dueMs) break;
       this.#endOldest(`the request did not come within ${REQUEST_MAX_MS} ms`);
     }
     this.#stopSweeping = this.#unfinished.size === 0 ? undefined : this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
   }
 
-  #endOldest(why: string): void {
+  #endOldest(reason: string): void {
     const [oldest] = this.#unfinished.keys();
-    if (oldest !== undefined) this.#endUnfinished(oldest, why);
+    if (oldest !== undefined) this.#endUnfinished(oldest, reason);
   }
 
-  #endUnfinished(call: GatedCall, why: string): void {
+  #endUnfinished(call: LimitedCall, reason: string): void {
     this.#unfinished.delete(call);
-    this.figures.unfinishedCount += 1;
-    this.#blame(call.getConnectionInfo());
-    call.end(why);
+    this.stats.unfinishedCount += 1;
+    this.#penalize(call.getConnectionInfo());
+    call.abort(reason);
   }
 }
 
-interface GatedCallParts {
+interface LimitedCallOptions {
   readonly call: ServerInterceptingCallInterface;
-  readonly gate: CallGate;
-  readonly figures: MethodFigures;
+  readonly limiter: CallLimiter;
+  readonly stats: MethodStats;
   readonly clock: Clock;
-  /** `requestStream`: its caller sends a stream. */
   readonly method: { readonly path: string; readonly requestStream: boolean };
 }
 
-/** One call on its way through the gate; everything but its beginning and its end goes straight through. */
-class GatedCall extends ServerInterceptingCall {
+/** One intercepted call. The limiter acts on its start and end; messages pass through. */
+class LimitedCall extends ServerInterceptingCall {
   readonly #call: ServerInterceptingCallInterface;
-  readonly #gate: CallGate;
-  readonly #figures: MethodFigures;
+  readonly #limiter: CallLimiter;
+  readonly #stats: MethodStats;
   readonly #clock: Clock;
   readonly #startedMs: number;
   readonly #isStream: boolean;
-  /** What it asks for names its caller, who must be that one. */
-  readonly #isForItself: boolean;
+  /** Whether the `allocId` in the request must name the caller. */
+  readonly #isSelfOnly: boolean;
   readonly #reader: MessageReader | undefined;
-  /** Its path on the wire. */
+  /** The gRPC path. */
   readonly method: string;
   #isHandled = false;
-  /** Its headers are sent. */
-  #isAnswering = false;
-  /** Undefined: nobody asked, or nobody knows. */
+  #hasSentHeaders = false;
+  /** `undefined` if the caller is anonymous or authentication is disabled. */
   principal: Principal | undefined;
-  /** Told of its end. Undefined: it is not audited, or its end is told. */
+  /** `undefined` if the call is not audited or its event was already emitted. */
   #audit: Observer<AuditEvent> | undefined;
-  /** Kept only while it is audited. */
+  /** Retained only until the audit event is emitted. */
   #request: unknown;
-  #requestName = '';
+  #requestId = '';
 
-  constructor({ call, gate, figures, clock, method: { path, requestStream } }: GatedCallParts) {
+  constructor({ call, limiter, stats, clock, method: { path, requestStream } }: LimitedCallOptions) {
     super(call);
     this.method = path;
     const rule = ACCESS.get(path);
-    this.#audit = rule?.isAudited === true ? gate.audit : undefined;
-    this.#isForItself = rule?.isForItself === true;
+    this.#audit = rule?.isAudited === true ? limiter.audit : undefined;
+    this.#isSelfOnly = rule?.isSelfOnly === true;
     this.#call = call;
-    this.#gate = gate;
-    this.#figures = figures;
+    this.#limiter = limiter;
+    this.#stats = stats;
     this.#clock = clock;
     this.#isStream = requestStream;
     this.#startedMs = clock.nowMs();
-    this.#reader = gate.readerOf(this);
+    this.#reader = limiter.readerOf(this);
     if (this.#reader !== undefined) readMessagesWith(call, this.#reader);
   }
 
@@ -267,79 +267,86 @@ class GatedCall extends ServerInterceptingCall {
   }
 
   override start(listener: Listener): void {
-    this.#figures.started();
-    const hasRoom = this.#gate.opened(this);
-    let isIn = hasRoom;
-    let isBegun = false;
+    this.#stats.started();
+    const isWithinLimits = this.#limiter.onOpened(this);
+    let isAdmitted = isWithinLimits;
+    let hasStarted = false;
     this.#call.start({
       onReceiveMetadata: (metadata) => {
-        isBegun = true;
-        if (this.#audit !== undefined) this.#requestName = requestNameOf(metadata.get(REQUEST_HEADER)[0]);
-        if (!isIn) return;
-        const refusal = this.#gate.refusalOf(this, metadata);
+        hasStarted = true;
+        if (this.#audit !== undefined) this.#requestId = requestIdOf(metadata.get(REQUEST_HEADER)[0]);
+        if (!isAdmitted) return;
+        const refusal = this.#limiter.refusalOf(this, metadata);
         if (refusal === undefined) return listener.onReceiveMetadata(metadata);
-        isIn = false;
-        // It came as it should; that its request is not waited for is no fault of its caller.
-        this.#gate.heard(this);
+        isAdmitted = false;
+        // The call was well-formed, so the caller is not penalized for the missing request.
+        this.#limiter.onRequest(this);
         this.sendStatus(refusal);
       },
       onReceiveMessage: (message) => {
-        this.#gate.heard(this);
+        this.#limiter.onRequest(this);
         if (this.#audit !== undefined) this.#request = message;
-        if (!isIn) return;
-        const refusal = this.#isForItself ? this.#gate.refusalOfRequest(this, message) : undefined;
+        if (!isAdmitted) return;
+        const refusal = this.#isSelfOnly ? this.#limiter.refusalOfRequest(this, message) : undefined;
         if (refusal === undefined) return listener.onReceiveMessage(message);
-        isIn = false;
-        // Who speaks for another is told of, whatever they wanted.
-        this.#audit = this.#gate.audit;
-        this.#request = message;
-        this.sendStatus(refusal);
+        isAdmitted = false;
+        this.#denyImpersonation(message, refusal);
       },
-      // No request has come by it: a call that is taken back has this end too.
+      // A half-close does not prove that the request arrived, because a cancelled call emits one too.
       onReceiveHalfClose: () => {
-        if (isIn) listener.onReceiveHalfClose();
+        if (isAdmitted) listener.onReceiveHalfClose();
       },
       onCancel: () => {
         this.#reader?.close();
-        this.#gate.over(this);
-        // It comes for every call that is over; one that has no status by then was given up by its caller.
-        this.#handled(status.CANCELLED);
-        this.#tell({ code: status.CANCELLED, details: 'its caller went away; whether it was done is not known' });
-        if (isIn) listener.onCancel();
+        this.#limiter.onClosed(this);
+        // onCancel fires at the end of every call. A call without a status by now was cancelled by its caller.
+        this.#recordOutcome(status.CANCELLED);
+        this.#emitAudit({ code: status.CANCELLED, details: 'the caller cancelled or disconnected; the outcome is unknown' });
+        if (isAdmitted) listener.onCancel();
       },
     });
-    // Taken back in the same breath: grpc-js begins it no more, and says nothing of its end either.
-    if (!isBegun) {
-      this.#gate.over(this);
-      return this.#handled(status.CANCELLED);
+    // The caller reset the stream immediately. grpc-js reports neither the start nor the end of such a call.
+    if (!hasStarted) {
+      this.#limiter.onClosed(this);
+      return this.#recordOutcome(status.CANCELLED);
     }
-    if (!hasRoom) return this.end(`${CALLS_OPEN_MAX} calls are open already, or ${CALLS_OF_ONE_MAX} from this address`);
-    if (!isIn) return;
-    // What is small on the wire and large in memory is nothing that this service needs.
+    if (!isWithinLimits) return this.abort(`too many open calls: the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address`);
+    if (isAdmitted) this.#rejectIfCompressed();
+  }
+
+  /** Compression is not supported, because a small request could expand to a large one in memory. */
+  #rejectIfCompressed(): void {
     if (this.#reader === undefined || encodingOf(this.#call) === 'identity') return;
-    this.#gate.figures.compressedCount += 1;
-    this.sendStatus({ code: status.UNIMPLEMENTED, details: 'compressed requests are not taken', metadata: ACCEPTED });
+    this.#limiter.stats.compressedCount += 1;
+    this.sendStatus({ code: status.UNIMPLEMENTED, details: 'compressed requests are not supported', metadata: ACCEPTED });
   }
 
-  /** With a status that says why. */
-  end(why: string): void {
-    this.sendStatus({ code: status.RESOURCE_EXHAUSTED, details: why });
+  /** An attempt at impersonation is audited for every method. */
+  #denyImpersonation(message: unknown, refusal: Status): void {
+    this.#audit = this.#limiter.audit;
+    this.#request = message;
+    this.sendStatus(refusal);
   }
 
-  /** Once for a call. */
-  #handled(code: number): void {
+  /** Ends the call with RESOURCE_EXHAUSTED. */
+  abort(reason: string): void {
+    this.sendStatus({ code: status.RESOURCE_EXHAUSTED, details: reason });
+  }
+
+  /** Records the outcome in the method's stats. Only the first outcome counts. */
+  #recordOutcome(code: number): void {
     if (this.#isHandled) return;
     this.#isHandled = true;
-    this.#figures.handled(code, this.#clock.nowMs() - this.#startedMs);
+    this.#stats.handled(code, this.#clock.nowMs() - this.#startedMs);
   }
 
-  #tell({ code, details }: Status): void {
+  #emitAudit({ code, details }: Status): void {
     this.#audit?.({
       type: 'audit',
       method: this.method,
-      ...whoIs(this.principal),
+      ...callerFields(this.principal),
       from: this.getPeer(),
-      request: this.#requestName,
+      request: this.#requestId,
       arguments: summaryOf(this.#request),
       outcome: status[code ?? status.OK],
       details: details ?? '',
@@ -348,33 +355,33 @@ class GatedCall extends ServerInterceptingCall {
     this.#request = undefined;
   }
 
-  /** For its handler. */
+  /** Exposes the principal to the handler. */
   override getAuthContext(): CallerContext {
     return { ...this.#call.getAuthContext(), principal: this.principal };
   }
 
-  // The way back is grpc-js' own, without the closures that its class makes for each message.
+  // The send methods bypass the base class, which would allocate closures for each message.
 
   override sendMetadata(metadata: Metadata): void {
-    this.#isAnswering = true;
+    this.#hasSentHeaders = true;
     if (this.#reader !== undefined) metadata.set(ACCEPT_HEADER, 'identity');
     this.#call.sendMetadata(metadata);
   }
 
   override sendMessage(message: unknown, callback: () => void): void {
-    if (!this.#isAnswering) {
-      this.#isAnswering = true;
-      // Without a reader of ours grpc-js unpacks what comes, and says so.
+    if (!this.#hasSentHeaders) {
+      this.#hasSentHeaders = true;
+      // Without our reader, grpc-js decompresses requests, so its default header is correct.
       if (this.#reader !== undefined) this.#call.sendMetadata(ACCEPTED);
     }
     this.#call.sendMessage(message, callback);
   }
 
-  override sendStatus(end: Status): void {
-    this.#handled(end.code ?? status.UNKNOWN);
-    this.#tell(end);
-    // A call fails alone, whoever's fault it is; a stream is ended only when its caller does not keep to the protocol.
-    if (this.#isStream && (end.code === status.INVALID_ARGUMENT || end.code === status.INTERNAL)) this.#gate.misused(this);
-    this.#call.sendStatus(end);
+  override sendStatus(result: Status): void {
+    this.#recordOutcome(result.code ?? status.UNKNOWN);
+    this.#emitAudit(result);
+    // A failed unary call is not penalized. A stream ends with these codes only if its caller violated the protocol.
+    if (this.#isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL)) this.#limiter.onViolation(this);
+    this.#call.sendStatus(result);
   }
 }

@@ -4,99 +4,103 @@ import type { Socket } from 'node:net';
 import { type Clock, every, wallMsOf } from '../../base/clock.js';
 import { certificateOf, type TlsIdentity } from '../auth/tls.js';
 
-/** How long a connection lasts at most, in ms: who dials anew finds who is at that address now, and is counted and judged anew. */
-export const AGE_MAX_MS = 86_400_000;
-/** By how much at most one ends earlier, in ms: those that came together, as after a restart, must not all come again together. */
-const SPREAD_MS = AGE_MAX_MS / 10;
+/** Maximum age of a connection. On reconnecting, a client resolves the address and is counted and verified again. */
+export const MAX_CONNECTION_AGE_MS = 86_400_000;
+/** A connection ends up to this much earlier, so that clients that connected together do not reconnect together. */
+const JITTER_MS = MAX_CONNECTION_AGE_MS / 10;
 const PORT_COUNT = 65_536;
-/** How often connections are looked at, in ms: by so much at most one outlives its term. */
-export const LOOK_EVERY_MS = 10_000;
-/** How long a caller may go on with new calls, in ms: until it has surely heard that it is to go. */
-export const NOTICE_MS = 500;
-/** How long what is under way on a connection may take to end, in ms; after it the connection is cut. */
-export const FAREWELL_MS = 2_000;
+/** The interval between expiry checks, and therefore the longest that a connection outlives its expiry. */
+export const EXPIRY_CHECK_EVERY_MS = 10_000;
+/** How long new calls are still accepted after GOAWAY, which needs time to reach the client. */
+export const GOAWAY_DELIVERY_MS = 500;
+/** How long calls in flight may continue after GOAWAY before the connection is destroyed. */
+export const MAX_CONNECTION_AGE_GRACE_MS = 2_000;
 const LAST_STREAM_MAX = 2 ** 31 - 1;
 
-export interface ConnectionTermsOptions<Connection> {
+export interface ConnectionAgeOptions<Connection> {
   readonly clock: Clock;
-  /** Undefined: they are plain. */
+  /** `undefined` for plaintext connections. */
   readonly identity: TlsIdentity | undefined;
-  /** Ends one; called once for each. */
+  /** Closes an expired connection. Called once per connection. */
   readonly end: (connection: Connection) => void;
 }
 
-interface Term {
-  /** Of its certificates, in ms since 1970. */
-  readonly certifiedMs: number;
-  /** Of its age, on the Clock's monotonic axis. */
-  readonly agedMs: number;
+interface Expiry {
+  /** When the first of the two certificates expires, in Unix ms. */
+  readonly validUntilMs: number;
+  /** When the connection reaches its maximum age, in monotonic time. */
+  readonly maxAgeAtMs: number;
 }
 
 /**
- * TLS looks at certificates when a connection begins, and never again; a connection with streams on it lasts for months. Here it ends with the first of
- * its two certificates, when a root is taken away, or after a day: its caller connects anew, and is judged anew. `Connection`: what speaks on it.
+ * Closes a connection when either certificate expires, when a CA is removed, or after a day. TLS checks certificates
+ * only during the handshake, and a connection with streams could otherwise last for months. `Connection` is a socket or
+ * the session on it.
  */
-export class ConnectionTerms<Connection extends { once(event: 'close', handle: () => void): unknown }> {
-  readonly #options: ConnectionTermsOptions<Connection>;
-  readonly #termOf = new Map<Connection, Term>();
+export class ConnectionAgeLimiter<Connection extends { once(event: 'close', handle: () => void): unknown }> {
+  readonly #options: ConnectionAgeOptions<Connection>;
+  readonly #expiries = new Map<Connection, Expiry>();
   readonly #stop: (() => void)[];
-  #ownEndMs: number;
+  #ownValidUntilMs: number;
   #roots: ReadonlySet<string>;
 
-  constructor(options: ConnectionTermsOptions<Connection>) {
+  constructor(options: ConnectionAgeOptions<Connection>) {
     const { clock, identity } = options;
     this.#options = options;
-    this.#ownEndMs = endMsOf(identity);
+    this.#ownValidUntilMs = validUntilMsOf(identity);
     this.#roots = rootsOf(identity);
-    this.#stop = [every(clock, LOOK_EVERY_MS, () => this.#look())];
+    this.#stop = [every(clock, EXPIRY_CHECK_EVERY_MS, () => this.#closeExpired())];
     if (identity !== undefined) this.#stop.push(identity.onReplaced(() => this.#onReplaced(identity)));
   }
 
-  /** `socket`: below the connection; its certificate was found good, or it showed none. */
+  /** Starts tracking a connection. The certificate of its `socket`, if any, must already be verified. */
   watch(connection: Connection, socket: Socket): void {
     const validTo = certificateOf(socket)?.valid_to;
-    const certifiedMs = Math.min(this.#ownEndMs, validTo === undefined ? Number.POSITIVE_INFINITY : wallMsOf(validTo));
-    const earlierMs = (SPREAD_MS * (socket.remotePort ?? 0)) / PORT_COUNT;
-    this.#termOf.set(connection, { certifiedMs, agedMs: this.#options.clock.nowMs() + AGE_MAX_MS - earlierMs });
-    connection.once('close', () => this.#termOf.delete(connection));
+    const validUntilMs = Math.min(this.#ownValidUntilMs, validTo === undefined ? Number.POSITIVE_INFINITY : wallMsOf(validTo));
+    const earlierMs = (JITTER_MS * (socket.remotePort ?? 0)) / PORT_COUNT;
+    this.#expiries.set(connection, { validUntilMs, maxAgeAtMs: this.#options.clock.nowMs() + MAX_CONNECTION_AGE_MS - earlierMs });
+    connection.once('close', () => this.#expiries.delete(connection));
   }
 
   close(): void {
     for (const stop of this.#stop) stop();
   }
 
-  #look(): void {
+  #closeExpired(): void {
     const { clock } = this.#options;
     const nowMs = clock.nowMs();
     const wallMs = clock.wallMs();
-    for (const [connection, { certifiedMs, agedMs }] of this.#termOf) if (certifiedMs <= wallMs || agedMs <= nowMs) this.#end(connection);
+    for (const [connection, { validUntilMs, maxAgeAtMs }] of this.#expiries) if (validUntilMs <= wallMs || maxAgeAtMs <= nowMs) this.#end(connection);
   }
 
-  /** A root more harms nobody. With one less, who it vouched for must not stay, and who that was only a new handshake tells. */
+  /**
+   * Adding a CA is harmless. When a CA is removed, all connections are closed, because only a new handshake shows which
+   * clients it had signed.
+   */
   #onReplaced(identity: TlsIdentity): void {
     const former = this.#roots;
-    this.#ownEndMs = endMsOf(identity);
+    this.#ownValidUntilMs = validUntilMsOf(identity);
     this.#roots = rootsOf(identity);
     if ([...former].every((root) => this.#roots.has(root))) return;
-    for (const connection of this.#termOf.keys()) this.#end(connection);
+    for (const connection of this.#expiries.keys()) this.#end(connection);
   }
 
   #end(connection: Connection): void {
-    this.#termOf.delete(connection);
+    this.#expiries.delete(connection);
     this.#options.end(connection);
   }
 }
 
-/** Tells the caller of a gRPC connection to go (GOAWAY), and has what is under way answered. */
-export function dismiss(session: ServerHttp2Session, clock: Clock): void {
-  // Takes no new calls any more, and closes once those that are open have ended.
-  const cancels = [clock.after(NOTICE_MS, () => session.close()), clock.after(FAREWELL_MS, () => session.destroy())];
+/** Closes a gRPC connection gracefully, letting calls in flight finish. */
+export function sendGoAway(session: ServerHttp2Session, clock: Clock): void {
+  // close() rejects new calls and waits for the open ones.
+  const cancels = [clock.after(GOAWAY_DELIVERY_MS, () => session.close()), clock.after(MAX_CONNECTION_AGE_GRACE_MS, () => session.destroy())];
   session.once('close', () => cancels.forEach((cancel) => cancel()));
-  // Without a last stream (RFC 9113, 6.8): what its caller has sent by the time it hears of it is still answered.
+  // With the highest stream id (RFC 9113, 6.8), calls sent before the client receives GOAWAY are still served.
   session.goaway(constants.NGHTTP2_NO_ERROR, LAST_STREAM_MAX);
 }
 
-function endMsOf(identity: TlsIdentity | undefined): number {
+function validUntilMsOf(identity: TlsIdentity | undefined): number {
   const cert = identity?.material.cert;
   return cert === undefined ? Number.POSITIVE_INFINITY : wallMsOf(new X509Certificate(cert).validTo);
 }

@@ -4,89 +4,109 @@ import { type Clock, nextTurn } from '../../base/clock.js';
 import { messageOf } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
 import { cannotListen, splitAddress } from '../../model/address.js';
+import type { AbuseTracker } from './abuse-tracker.js';
 
-/** What a server takes of connections. One more takes the place of one that never asked for anything, or is cut itself. */
-export const CONNECTIONS_MAX = 12_288;
-/** From one address of the network: thousands of clients may stand behind one, but never all that there is room for. */
-export const CONNECTIONS_OF_ONE_MAX = 8_192;
-/** Connections that the kernel may hold for a server that is busy: after its restart all of its clients come at once. */
+/** Maximum connections per server. Above it, a new connection evicts one that never made a call, or is closed. */
+const CONNECTIONS_MAX = 12_288;
+/** Maximum connections from one address. Thousands of clients may share it, but it must not take the whole capacity. */
+const CONNECTIONS_PER_ADDRESS_MAX = 8_192;
+/** The listen backlog is large because all clients reconnect at once after a restart. */
 const BACKLOG = 4_096;
 /**
- * So many of them may have all the calls at once that a connection may have, and each later one CALLS_OF_LATER_MAX, whose clients keep the others back.
- * Or a hundred connections would begin ten thousand calls in the same moment, and end them in another.
+ * This many connections per address get the full limit of concurrent calls. Later ones get REDUCED_CALLS_MAX, and their
+ * clients queue the rest. Otherwise a hundred connections could start, and later end, ten thousand calls at once.
  */
-export const BUSY_CONNECTIONS_OF_ONE_MAX = 16;
-export const CALLS_OF_LATER_MAX = 10;
-/** How long a connection may be silent, in ms. */
-export const SILENCE_MAX_MS = 3_000;
-/** How long a connection keeps its place though it asked for nothing and others want it, in ms: its machine may be busy with a thousand like it. */
-export const PLACE_KEPT_MS = 1_000;
+export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
+export const REDUCED_CALLS_MAX = 10;
+/** How long a new connection may take to send its protocol preface. */
+export const PREFACE_TIMEOUT_MS = 3_000;
+/** How long an unused connection is safe from eviction. Its host may be busy opening a thousand others. */
+export const EVICTION_GRACE_MS = 1_000;
 
-/** How HTTP/2 begins (RFC 9113, 3.4). */
+/** The HTTP/2 connection preface (RFC 9113, 3.4). */
 const PREFACE_TEXT = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
 const PREFACE = Buffer.from(PREFACE_TEXT, 'latin1');
-/** How TLS begins: the type of a handshake record (RFC 8446, 5.1). */
+/** The first byte of a TLS connection: the type of a handshake record (RFC 8446, 5.1). */
 const TLS_HANDSHAKE = 0x16;
 
-/** How HTTP/1.1 begins. */
+/** Matches the start of an HTTP/1.1 request. */
 const HTTP1 = /^(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) /;
 const HTTP1_BYTES = 8;
 
-/** What became of connections, since the server started. */
-export interface GateFigures {
+/** Connection counts since the server started. */
+export interface ConnectionStats {
   openCount: number;
-  /** Above one of the bounds in number, or gave their place up to others. */
+  /** Rejected or evicted because a connection limit was reached. */
   refusedCount: number;
-  /** Said nothing, or not enough, for too long. */
+  /** Closed because the preface did not arrive in time. */
   silentCount: number;
-  /** Spoke something else. */
-  strangerCount: number;
-  /** Broke the rules of the protocol, or came from an address that did so too often. */
+  /** Closed because the client used another protocol. */
+  wrongProtocolCount: number;
+  /** Closed because of protocol violations on the connection or from its address. */
   faultyCount: number;
-  /** Told to go because a certificate of theirs or ours has ended, a root was taken away, or after a day. */
+  /** Closed because a certificate expired, a CA was removed, or the maximum age was reached. */
   expiredCount: number;
 }
 
-export interface GateOptions {
+export interface ConnectionLimiterOptions {
   readonly address: string;
   readonly clock: Clock;
-  /** TLS comes first; otherwise HTTP/2 at once. */
+  /** Whether connections start with TLS instead of the HTTP/2 preface. */
   readonly isSecure: boolean;
-  readonly ledger: FaultLedger;
-  /** Takes a connection over that has begun to speak; what it said is still to be read. */
+  readonly tracker: AbuseTracker;
+  /** Receives a connection with a valid preface. The preface can still be read from the socket. */
   readonly admit: (socket: Socket) => void;
-  /** Connections at once. Default: CONNECTIONS_MAX and CONNECTIONS_OF_ONE_MAX. */
-  readonly room?: { readonly forAll: number; readonly forOne: number };
+  /** Overrides CONNECTIONS_MAX and CONNECTIONS_PER_ADDRESS_MAX. */
+  readonly limits?: { readonly total: number; readonly perAddress: number };
+}
+
+/** The remote address and port of a connection. */
+export interface PeerAddress {
+  readonly remoteAddress?: string | undefined;
+  readonly remotePort?: number | undefined;
+}
+
+/** A socket, or the session on it. */
+interface Destroyable {
+  readonly destroyed: boolean;
+  destroy(): unknown;
+}
+
+/** A connection that has not made a call yet. */
+interface IdleConnection {
+  readonly from: string;
+  readonly connection: Destroyable;
+  readonly sinceMs: number;
 }
 
 /**
- * The door in front of a gRPC server. grpc-js takes every connection and keeps it, however many there are and whether or not they ever speak;
- * here they are counted, in all and by address, and only those that begin as they should come to HTTP/2.
+ * Accepts the connections of a gRPC server. grpc-js would keep any number of connections, even silent ones. The limiter
+ * bounds them in total and per address, and passes on only those with a valid preface.
  */
-export class ConnectionGate {
-  readonly figures: GateFigures = { openCount: 0, refusedCount: 0, silentCount: 0, strangerCount: 0, faultyCount: 0, expiredCount: 0 };
-  readonly #options: GateOptions;
+export class ConnectionLimiter {
+  readonly stats: ConnectionStats = { openCount: 0, refusedCount: 0, silentCount: 0, wrongProtocolCount: 0, faultyCount: 0, expiredCount: 0 };
+  readonly #options: ConnectionLimiterOptions;
   readonly #server: Server;
-  /** What begins well comes to HTTP/2 by turns: a hundred calls may come with it. */
-  readonly #turns: FairQueue;
+  /** Admits one connection per turn of the event loop, because each may bring a hundred calls. */
+  readonly #queue: FairQueue;
   #isClosed = false;
-  readonly #countOf = new Map<string, number>();
-  /** Those that were admitted, by address and port of their other end. */
-  readonly #admitted = new Map<string, Cuttable>();
-  /** Those that have said nothing yet, or speak HTTP/2 and never asked for anything: since when, the longest first. */
-  readonly #idle = new Map<string, Idle>();
+  readonly #countByAddress = new Map<string, number>();
+  /** The admitted connections, by remote address and port. */
+  readonly #admitted = new Map<string, Destroyable>();
+  /** The candidates for eviction, oldest first: connections that have not yet sent their preface or a first call. */
+  readonly #idle = new Map<string, IdleConnection>();
 
-  private constructor(options: GateOptions) {
+  private constructor(options: ConnectionLimiterOptions) {
     this.#options = options;
-    this.#turns = new FairQueue({ nowMs: () => options.clock.nowMs(), defer: nextTurn }, { tasksPerTurn: 1 });
+    this.#queue = new FairQueue({ nowMs: () => options.clock.nowMs(), defer: nextTurn }, { tasksPerTurn: 1 });
     this.#server = createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
   }
 
-  /** Throws INVALID_ARGUMENT when the address cannot be had: in use, or not of this machine. */
-  static async listen(options: GateOptions): Promise<ConnectionGate> {
-    const gate = new ConnectionGate(options);
+  /** Throws INVALID_ARGUMENT if the address is in use or not local. */
+  static async listen(options: ConnectionLimiterOptions): Promise<ConnectionLimiter> {
+    const limiter = new ConnectionLimiter(options);
     const { host, port } = splitAddress(options.address);
-    const server = gate.#server;
+    const server = limiter.#server;
     await new Promise<void>((resolve, reject) => {
       const fail = (error: Error): void => reject(cannotListen(options.address, new Error(messageOf(error), { cause: error })));
       server.once('error', fail);
@@ -95,255 +115,177 @@ export class ConnectionGate {
         resolve();
       });
     });
-    // Too many open files: the connection is lost, and the server is not.
-    server.on('error', () => (gate.figures.refusedCount += 1));
-    return gate;
+    // A failed accept (too many open files) loses one connection and must not crash the server.
+    server.on('error', () => (limiter.stats.refusedCount += 1));
+    return limiter;
   }
 
-  /** As bound. */
+  /** The port that was actually bound. */
   get port(): number {
     const bound = this.#server.address();
     return bound === null || typeof bound === 'string' ? 0 : bound.port;
   }
 
-  /** Takes no more connections; those that were admitted stay. */
+  /** Stops accepting connections. Admitted connections stay open. */
   close(): void {
     this.#isClosed = true;
     this.#server.close();
-    for (const [end, { connection }] of this.#idle) if (!this.#admitted.has(end)) connection.destroy();
+    for (const [key, { connection }] of this.#idle) if (!this.#admitted.has(key)) connection.destroy();
   }
 
-  /** This end of the network broke the rules of the protocol so many times. Once it is not trusted any more, its connection is cut. */
-  blame({ remoteAddress = '', remotePort = 0 }: RemoteEnd, count = 1): void {
-    if (this.#options.ledger.blame(remoteAddress, count)) return;
-    const connection = this.#admitted.get(endOf(remoteAddress, remotePort));
+  /** Records `count` protocol violations by a peer, and closes its connection if its address is now blocked. */
+  penalize({ remoteAddress = '', remotePort = 0 }: PeerAddress, count = 1): void {
+    if (this.#options.tracker.penalize(remoteAddress, count)) return;
+    const connection = this.#admitted.get(peerKeyOf(remoteAddress, remotePort));
     if (connection === undefined || connection.destroyed) return;
-    this.figures.faultyCount += 1;
+    this.stats.faultyCount += 1;
     connection.destroy();
   }
 
-  /** A connection was told to go: see ConnectionTerms. */
+  /** Counts a connection that ConnectionAgeLimiter closed. */
   expired(): void {
-    this.figures.expiredCount += 1;
+    this.stats.expiredCount += 1;
   }
 
-  /** What is to be destroyed when this connection is cut: a session leaves unread at once what its socket has handed to it already. */
-  speaksBy(session: Cuttable & Pick<ServerHttp2Session, 'settings' | 'once'>, { remoteAddress = '', remotePort = 0 }: RemoteEnd): void {
-    if ((this.#countOf.get(remoteAddress) ?? 0) > BUSY_CONNECTIONS_OF_ONE_MAX) session.settings({ maxConcurrentStreams: CALLS_OF_LATER_MAX });
-    const end = endOf(remoteAddress, remotePort);
-    if (!this.#admitted.has(end)) return;
-    this.#admitted.set(end, session);
-    this.#idle.set(end, { from: remoteAddress, connection: session, sinceMs: this.#options.clock.nowMs() });
-    session.once('stream', () => this.#idle.delete(end));
+  /**
+   * Tracks the HTTP/2 session in place of its socket. Destroying the session also discards the data that it has already
+   * buffered.
+   */
+  attachSession(session: Destroyable & Pick<ServerHttp2Session, 'settings' | 'once'>, { remoteAddress = '', remotePort = 0 }: PeerAddress): void {
+    if ((this.#countByAddress.get(remoteAddress) ?? 0) > FULL_CONNECTIONS_PER_ADDRESS_MAX)
+      session.settings({ maxConcurrentStreams: REDUCED_CALLS_MAX });
+    const key = peerKeyOf(remoteAddress, remotePort);
+    if (!this.#admitted.has(key)) return;
+    this.#admitted.set(key, session);
+    this.#idle.set(key, { from: remoteAddress, connection: session, sinceMs: this.#options.clock.nowMs() });
+    session.once('stream', () => this.#idle.delete(key));
   }
 
   #onConnection(socket: Socket): void {
     const from = socket.remoteAddress ?? '';
-    const ofOne = this.#countOf.get(from) ?? 0;
-    // Without a listener a connection that is reset before anybody has it would end the process.
+    const addressCount = this.#countByAddress.get(from) ?? 0;
+    // Without a listener, an early connection reset would crash the process.
     socket.on('error', () => socket.destroy());
-    if (!this.#options.ledger.isTrusted(from)) {
-      this.figures.faultyCount += 1;
+    if (!this.#options.tracker.isAllowed(from)) {
+      this.stats.faultyCount += 1;
       socket.destroy();
       return;
     }
-    const { forAll, forOne } = this.#options.room ?? { forAll: CONNECTIONS_MAX, forOne: CONNECTIONS_OF_ONE_MAX };
-    if (ofOne >= forOne || this.figures.openCount >= forAll) {
-      this.figures.refusedCount += 1;
-      const idle = this.#idleLongest(ofOne >= forOne ? from : undefined);
+    const { total, perAddress } = this.#options.limits ?? { total: CONNECTIONS_MAX, perAddress: CONNECTIONS_PER_ADDRESS_MAX };
+    if (addressCount >= perAddress || this.stats.openCount >= total) {
+      this.stats.refusedCount += 1;
+      const idle = this.#takeOldestIdle(addressCount >= perAddress ? from : undefined);
       if (idle === undefined) {
         socket.destroy();
         return;
       }
       idle.connection.destroy();
     }
-    this.figures.openCount += 1;
-    this.#countOf.set(from, (this.#countOf.get(from) ?? 0) + 1);
-    const end = endOf(from, socket.remotePort ?? 0);
-    this.#idle.set(end, { from, connection: socket, sinceMs: this.#options.clock.nowMs() });
+    this.stats.openCount += 1;
+    this.#countByAddress.set(from, (this.#countByAddress.get(from) ?? 0) + 1);
+    const key = peerKeyOf(from, socket.remotePort ?? 0);
+    this.#idle.set(key, { from, connection: socket, sinceMs: this.#options.clock.nowMs() });
     socket.once('close', () => {
-      this.#admitted.delete(end);
-      this.#idle.delete(end);
+      this.#admitted.delete(key);
+      this.#idle.delete(key);
       this.#onClose(from);
     });
-    this.#listenTo(socket, end);
+    this.#awaitPreface(socket, key);
   }
 
-  /** The connection that gives its place up: of `from`, or of anybody. Undefined: each has asked for something, or has only just come. */
-  #idleLongest(from: string | undefined): Idle | undefined {
-    const untilMs = this.#options.clock.nowMs() - PLACE_KEPT_MS;
-    for (const [end, idle] of this.#idle) {
+  /**
+   * Picks the connection to evict, from the address `from` if given. Returns `undefined` if all connections are in use
+   * or too new.
+   */
+  #takeOldestIdle(from: string | undefined): IdleConnection | undefined {
+    const untilMs = this.#options.clock.nowMs() - EVICTION_GRACE_MS;
+    for (const [key, idle] of this.#idle) {
       if (idle.sinceMs > untilMs) return undefined;
       if (from !== undefined && idle.from !== from) continue;
-      this.#idle.delete(end);
+      this.#idle.delete(key);
       return idle;
     }
     return undefined;
   }
 
   #onClose(from: string): void {
-    this.figures.openCount -= 1;
-    const left = (this.#countOf.get(from) ?? 0) - 1;
-    if (left > 0) this.#countOf.set(from, left);
-    else this.#countOf.delete(from);
+    this.stats.openCount -= 1;
+    const left = (this.#countByAddress.get(from) ?? 0) - 1;
+    if (left > 0) this.#countByAddress.set(from, left);
+    else this.#countByAddress.delete(from);
   }
 
-  /** Until it has said how it begins. */
-  #listenTo(socket: Socket, end: string): void {
-    let heard: Buffer = Buffer.alloc(0);
+  /** Waits for the protocol preface, then queues the connection for admission or closes it. */
+  #awaitPreface(socket: Socket, key: string): void {
+    let received: Buffer = Buffer.alloc(0);
     let isSettled = false;
     const settle = (): void => {
       isSettled = true;
       cancel();
       socket.off('readable', onReadable).off('close', settle);
     };
-    const cut = (): void => {
+    const onTimeout = (): void => {
       if (isSettled) return;
       settle();
-      this.figures.silentCount += 1;
-      // Who says half of it plays with us; who says nothing may be one of a thousand on a busy machine.
-      if (heard.length > 0) this.#options.ledger.blame(socket.remoteAddress ?? '');
+      this.stats.silentCount += 1;
+      // A partial preface suggests abuse. Complete silence may just be an overloaded client.
+      if (received.length > 0) this.#options.tracker.penalize(socket.remoteAddress ?? '');
       socket.destroy();
     };
     const onReadable = (): void => {
       const chunk = socket.read() as Buffer | null;
       if (chunk === null) return;
-      heard = Buffer.concat([heard, chunk]);
-      const beginning = this.#judge(heard);
-      if (beginning === 'unfinished') return;
+      received = Buffer.concat([received, chunk]);
+      const preface = this.#checkPreface(received);
+      if (preface === 'unfinished') return;
       settle();
-      if (beginning === 'strange') {
-        this.figures.strangerCount += 1;
-        this.#options.ledger.blame(socket.remoteAddress ?? '');
-        if (HTTP1.test(heard.toString('latin1', 0, HTTP1_BYTES))) socket.end(wrongPort(this.#options.isSecure), () => socket.destroy());
+      if (preface === 'invalid') {
+        this.stats.wrongProtocolCount += 1;
+        this.#options.tracker.penalize(socket.remoteAddress ?? '');
+        if (HTTP1.test(received.toString('latin1', 0, HTTP1_BYTES))) socket.end(wrongPortResponse(this.#options.isSecure), () => socket.destroy());
         else socket.destroy();
         return;
       }
-      this.#turns.enqueue(() => this.#admit(socket, end, heard), socket.remoteAddress ?? '');
+      this.#queue.enqueue(() => this.#admit(socket, key, received), socket.remoteAddress ?? '');
     };
-    // What came while this process stood still is read first: in the turn after next at the latest.
-    const cancel = this.#options.clock.after(SILENCE_MAX_MS, () => nextTurn(() => nextTurn(cut)));
+    // Wait two more turns, so that data that arrived while this process was stalled is read first.
+    const cancel = this.#options.clock.after(PREFACE_TIMEOUT_MS, () => nextTurn(() => nextTurn(onTimeout)));
     socket.on('readable', onReadable).once('close', settle);
   }
 
-  /** Its address may have lost its trust since it came, and it may be gone. */
-  #admit(socket: Socket, end: string, heard: Buffer): void {
+  /** Checks again, because the socket may have closed or its address been blocked while it was queued. */
+  #admit(socket: Socket, key: string, received: Buffer): void {
     if (socket.destroyed) return;
     if (this.#isClosed) {
       socket.destroy();
       return;
     }
-    if (!this.#options.ledger.isTrusted(socket.remoteAddress ?? '')) {
-      this.figures.faultyCount += 1;
+    if (!this.#options.tracker.isAllowed(socket.remoteAddress ?? '')) {
+      this.stats.faultyCount += 1;
       socket.destroy();
       return;
     }
-    socket.unshift(heard);
-    this.#idle.delete(end);
-    this.#admitted.set(end, socket);
+    socket.unshift(received);
+    this.#idle.delete(key);
+    this.#admitted.set(key, socket);
     this.#options.admit(socket);
   }
 
-  #judge(heard: Buffer): 'fine' | 'unfinished' | 'strange' {
-    if (this.#options.isSecure) return heard[0] === TLS_HANDSHAKE ? 'fine' : 'strange';
-    const length = Math.min(heard.length, PREFACE.length);
-    if (!heard.subarray(0, length).equals(PREFACE.subarray(0, length))) return 'strange';
-    return length === PREFACE.length ? 'fine' : 'unfinished';
+  #checkPreface(received: Buffer): 'valid' | 'unfinished' | 'invalid' {
+    if (this.#options.isSecure) return received[0] === TLS_HANDSHAKE ? 'valid' : 'invalid';
+    const length = Math.min(received.length, PREFACE.length);
+    if (!received.subarray(0, length).equals(PREFACE.subarray(0, length))) return 'invalid';
+    return length === PREFACE.length ? 'valid' : 'unfinished';
   }
 }
 
-/** For who took this port for another one: a connection that is cut without a word tells nothing. */
-function wrongPort(isSecure: boolean): string {
+/** An HTTP/1.1 response for a client that dialed the wrong port. Closing silently would leave the user guessing. */
+function wrongPortResponse(isSecure: boolean): string {
   const text = `this port speaks gRPC, which is HTTP/2${isSecure ? ' over TLS' : ''}; HTTP/1.1 is spoken at httpListen and adminListen of the node's config\n`;
   const head = ['HTTP/1.1 400 Bad Request', 'content-type: text/plain; charset=utf-8', `content-length: ${text.length}`, 'connection: close'];
   return `${head.join('\r\n')}\r\n\r\n${text}`;
 }
 
-/** A socket, or the session on it. */
-export interface Cuttable {
-  readonly destroyed: boolean;
-  destroy(): unknown;
-}
-
-/** A connection that has asked for nothing yet. */
-interface Idle {
-  readonly from: string;
-  readonly connection: Cuttable;
-  readonly sinceMs: number;
-}
-
-/** The other end of a connection. */
-export interface RemoteEnd {
-  readonly remoteAddress?: string | undefined;
-  readonly remotePort?: number | undefined;
-}
-
-function endOf(address: string, port: number): string {
+function peerKeyOf(address: string, port: number): string {
   return `${address} ${port}`;
-}
-
-/** What one address may get wrong at once. */
-export const FAULTS_MAX = 256;
-/** What of it is forgotten each second. */
-export const FAULTS_FORGOTTEN_PER_SECOND = 20;
-/** Who had too many is heard again once no more are left, for with one less they would be back at once. */
-export const FAULTS_FORGIVEN = FAULTS_MAX / 2;
-/** No debt is larger, so that an address is heard again after a time that can be told: 12.8 s at most. */
-const DEBT_MAX = FAULTS_MAX + FAULTS_FORGIVEN;
-/** Addresses that are remembered; beyond it the one that came first is forgotten. */
-export const ADDRESSES_MAX = 10_000;
-
-interface Debt {
-  faults: number;
-  /** When that was right. */
-  asOfMs: number;
-  isKeptOut: boolean;
-}
-
-/**
- * Who breaks the rules of the protocol, by address of the network: requests that cannot be read or are taken back before they came, frames that no client
- * sends. An address with too many faults is not let in until some are forgotten, so that what it costs is bounded by their rate.
- */
-export class FaultLedger {
-  readonly #clock: Clock;
-  readonly #debts = new Map<string, Debt>();
-
-  constructor(clock: Clock) {
-    this.#clock = clock;
-  }
-
-  /** Whether it may still come in. */
-  isTrusted(address: string): boolean {
-    const debt = this.#debts.get(address);
-    if (debt === undefined) return true;
-    this.#forget(debt);
-    if (debt.faults === 0) this.#debts.delete(address);
-    return !debt.isKeptOut;
-  }
-
-  /** Returns whether it is still trusted. */
-  blame(address: string, count = 1): boolean {
-    let debt = this.#debts.get(address);
-    if (debt === undefined) {
-      debt = { faults: 0, asOfMs: this.#clock.nowMs(), isKeptOut: false };
-      this.#debts.set(address, debt);
-      if (this.#debts.size > ADDRESSES_MAX) this.#forgetFirst();
-    }
-    this.#forget(debt);
-    debt.faults = Math.min(DEBT_MAX, debt.faults + count);
-    if (debt.faults >= FAULTS_MAX) debt.isKeptOut = true;
-    return !debt.isKeptOut;
-  }
-
-  #forget(debt: Debt): void {
-    const nowMs = this.#clock.nowMs();
-    debt.faults = Math.max(0, debt.faults - ((nowMs - debt.asOfMs) / 1_000) * FAULTS_FORGOTTEN_PER_SECOND);
-    debt.asOfMs = nowMs;
-    if (debt.faults <= FAULTS_FORGIVEN) debt.isKeptOut = false;
-  }
-
-  #forgetFirst(): void {
-    const [first] = this.#debts.keys();
-    if (first !== undefined) this.#debts.delete(first);
-  }
 }

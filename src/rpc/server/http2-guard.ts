@@ -1,100 +1,106 @@
 import { constants, type Http2Server, type IncomingHttpHeaders, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2';
 import { type Clock, TIMER_MAX_MS } from '../../base/clock.js';
 import type { FairQueue } from '../../base/scheduler.js';
-import type { RemoteEnd } from './connection-limiter.js';
-import { timeoutMsOf } from './unary.js';
+import type { PeerAddress } from './connection-limiter.js';
+import { timeoutMsOf } from './unary-call.js';
 
 /**
- * PING and SETTINGS frames of one connection in one turn of the event loop. Each is answered in that turn, and who measures a link has one PING under way
- * at a time, so that no client has reason to come near it, however fast the link is.
+ * Maximum PING and SETTINGS frames per connection in one turn of the event loop. Each is acknowledged in the same turn
+ * and real clients keep only one PING in flight, so they stay far below this on any link.
  */
-export const IDLE_FRAMES_PER_TURN_MAX = 32;
+export const CONTROL_FRAMES_PER_TURN_MAX = 32;
 
-/** Header fields of one call: grpc's own, a token, a trace. Who has not heard yet how long headers may be is held to this: each costs a server much more than its bytes. */
+/**
+ * Maximum header fields per call; enough for gRPC, a token and a trace. Each field costs far more than its bytes, and
+ * this limit also binds clients that have not acknowledged the header size limit.
+ */
 export const HEADER_FIELDS_MAX = 48;
 
-/** A call that came and was taken back in one read of its connection: Node tells of it when it is over already. */
-function isTakenBack({ destroyed, closed }: ServerHttp2Stream): boolean {
-  return destroyed || closed;
-}
-
-/** Calls are begun in one turn of the event loop for so long, in ms; what comes then waits, and each address has its turn. */
+/** The time budget for starting calls in one turn of the event loop. Further calls are queued fairly by address. */
 export const CALLS_TURN_MS = 2;
-/** Calls that wait so at the same time, for each may hold 64 KiB; one more is refused unbegun, and a client may send it again (RFC 9113, 8.7). */
+/**
+ * Maximum queued calls, each of which may buffer 64 KiB. Further calls are refused before they start, so the client may
+ * retry them (RFC 9113, 8.7).
+ */
 export const CALLS_WAITING_MAX = 2_048;
 
-export interface CallWatch {
+export interface StreamGuardOptions {
   readonly clock: Pick<Clock, 'nowMs'>;
-  readonly turns: FairQueue;
-  /** True: it serves the call, and grpc-js is not to. */
-  readonly takes: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
-  /** A call that waited was taken back by this end. */
-  readonly onTakenBack: (end: RemoteEnd) => void;
+  readonly queue: FairQueue;
+  /** Returns true if it serves the call in place of grpc-js. */
+  readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
+  /** Called when a peer has reset a queued call. */
+  readonly onStreamReset: (peer: PeerAddress) => void;
 }
 
 /**
- * Keeps calls from grpc-js that were taken back in the same breath (CVE-2023-44487): it would begin each, at a price of many times what it costs to send
- * one, and never say that it ended. And those with more headers than any has use for, and those that `takes` takes. The others begin a few at a time:
- * a hundred connections bring ten thousand calls in one turn, which would stand still for half a second.
+ * Filters streams before grpc-js sees them. Drops streams that were reset immediately (CVE-2023-44487), which grpc-js
+ * would start at great cost and never report as ended. Rejects streams with too many headers. Starts the rest a few at
+ * a time, because ten thousand calls in one turn would block the event loop for half a second.
  */
-export function keepFromGrpc(server: Http2Server, { clock, turns, takes, onTakenBack }: CallWatch): void {
+export function guardStreams(server: Http2Server, { clock, queue, tryServe, onStreamReset }: StreamGuardOptions): void {
   const listeners = server.listeners('stream');
   const begin = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, rest: readonly unknown[]): void => {
-    if (takes(stream, headers)) return;
+    if (tryServe(stream, headers)) return;
     shortenTimeout(headers);
     for (const listener of listeners) listener.call(server, stream, headers, ...rest);
   };
   server.removeAllListeners('stream');
   server.on('stream', (stream, headers, ...rest) => {
-    if (isTakenBack(stream)) return;
+    if (isReset(stream)) return;
     if (Object.keys(headers).length > HEADER_FIELDS_MAX) return refuse(stream, constants.NGHTTP2_ENHANCE_YOUR_CALM);
-    if (turns.tryStart(clock.nowMs())) return begin(stream, headers, rest);
-    if (turns.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
-    // Its end may come before anybody else listens.
+    if (queue.tryStart(clock.nowMs())) return begin(stream, headers, rest);
+    if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
+    // The stream may fail while it is queued and has no other listener.
     stream.on('error', () => undefined);
     const { remoteAddress, remotePort } = stream.session?.socket ?? {};
-    turns.enqueue(() => {
-      if (isTakenBack(stream)) onTakenBack({ remoteAddress, remotePort });
+    queue.enqueue(() => {
+      if (isReset(stream)) onStreamReset({ remoteAddress, remotePort });
       else begin(stream, headers, rest);
     }, remoteAddress ?? '');
   });
 }
 
-/** grpc-js takes a deadline of 2^31 ms or more for one that is over. No stream lasts that long: its connection ends before. */
+/** A stream that was opened and reset within one socket read is already closed when Node emits it. */
+function isReset({ destroyed, closed }: ServerHttp2Stream): boolean {
+  return destroyed || closed;
+}
+
+/** grpc-js treats a timeout of 2^31 ms or more as expired. Capping it is safe because no connection lasts that long. */
 function shortenTimeout(headers: IncomingHttpHeaders): void {
   const timeoutMs = timeoutMsOf(headers);
   if (timeoutMs !== Infinity && timeoutMs > TIMER_MAX_MS) headers['grpc-timeout'] = `${Math.floor(TIMER_MAX_MS / 1_000)}S`;
 }
 
 function refuse(stream: ServerHttp2Stream, code: number): void {
-  // It tells of every end but a good one, this one too.
+  // Closing with an error code emits 'error', which needs a listener.
   stream.on('error', () => stream.destroy());
   stream.close(code);
 }
 
-/** Calls `onTakenBack` for each of them: the call itself does not know its connection any more. */
-export function watchTakenBack(session: ServerHttp2Session, onTakenBack: () => void): void {
+/** Reports each immediately reset stream. It listens on the session because such a stream no longer refers to it. */
+export function watchStreamResets(session: ServerHttp2Session, onStreamReset: () => void): void {
   session.on('stream', (stream) => {
-    if (isTakenBack(stream)) onTakenBack();
+    if (isReset(stream)) onStreamReset();
   });
 }
 
-/** Calls `onBroken` when a connection ends because its other side does not speak HTTP/2 as it should, and not because it is gone. */
-export function watchBreach(session: ServerHttp2Session, onBroken: () => void): void {
+/** Reports a connection that ends because the peer violated HTTP/2, as opposed to disconnecting. */
+export function watchProtocolErrors(session: ServerHttp2Session, onViolation: () => void): void {
   session.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'ERR_HTTP2_ERROR') onBroken();
+    if (error.code === 'ERR_HTTP2_ERROR') onViolation();
   });
 }
 
-/** Calls `onFlood`, once, when a connection sends more frames that want nothing but an answer than any client has reason to. */
-export function watchSession(session: ServerHttp2Session, clock: Clock, onFlood: () => void): void {
-  let ofThisTurn = 0;
-  let isTold = false;
+/** Calls `onFlood` once if a connection exceeds CONTROL_FRAMES_PER_TURN_MAX. */
+export function watchControlFrames(session: ServerHttp2Session, clock: Clock, onFlood: () => void): void {
+  let frameCount = 0;
+  let isReported = false;
   const onFrame = (): void => {
-    ofThisTurn += 1;
-    if (ofThisTurn === 1) clock.defer(() => (ofThisTurn = 0));
-    if (ofThisTurn <= IDLE_FRAMES_PER_TURN_MAX || isTold) return;
-    isTold = true;
+    frameCount += 1;
+    if (frameCount === 1) clock.defer(() => (frameCount = 0));
+    if (frameCount <= CONTROL_FRAMES_PER_TURN_MAX || isReported) return;
+    isReported = true;
     onFlood();
   };
   session.on('ping', onFrame).on('remoteSettings', onFrame);

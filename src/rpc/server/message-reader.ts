@@ -1,141 +1,144 @@
 import { assert } from '../../base/assert.js';
 
-/** What a server holds of messages that have not come whole, in bytes, of all its calls and streams together; more where one message may be large. */
-export const INTAKE_BYTES_MAX = 32 * 1024 * 1024;
-/** So many of the largest messages may be on their way at the same time. */
+/** Maximum bytes of incomplete messages per server, unless LARGEST_AT_ONCE requires more. */
+export const RECEIVE_BUDGET_BYTES = 32 * 1024 * 1024;
+/** The budget always fits this many messages of the maximum size. */
 const LARGEST_AT_ONCE = 8;
-/** Before each message: whether it is compressed, and how long it is. */
-const PREFIX_BYTES = 5;
-const NOTHING = Buffer.alloc(0);
+/** Each gRPC message starts with a compression flag and its length (gRPC over HTTP/2, Length-Prefixed-Message). */
+export const PREFIX_BYTES = 5;
+const EMPTY = Buffer.alloc(0);
 
 /**
- * Bounds what messages take that are on their way. HTTP/2 bounds what waits to be read, and a server reads on until a message is whole: with many streams
- * that is many messages. Beyond the bound the one that has been coming for longest is given up, for a message comes at once or soon.
+ * Limits the memory held by partially received messages. HTTP/2 flow control bounds only unread data, and a server
+ * keeps reading on every stream until its message is complete. Above the budget, the oldest message is aborted; real
+ * clients complete theirs quickly.
  */
-export class Intake {
-  /** Of one message. */
+export class ReceiveBudget {
   readonly messageBytesMax: number;
   readonly #bytesMax: number;
   #heldBytes = 0;
-  /** In the order in which their messages began. */
+  /** The readers with an incomplete message, oldest first. */
   readonly #unfinished = new Set<MessageReader>();
 
   constructor(messageBytesMax: number) {
     this.messageBytesMax = messageBytesMax;
-    this.#bytesMax = Math.max(INTAKE_BYTES_MAX, LARGEST_AT_ONCE * messageBytesMax);
+    this.#bytesMax = Math.max(RECEIVE_BUDGET_BYTES, LARGEST_AT_ONCE * messageBytesMax);
   }
 
   get heldBytes(): number {
     return this.#heldBytes;
   }
 
-  /** `reader` holds so many bytes more, or fewer. It may be given up by this very call. */
-  holds(reader: MessageReader, moreBytes: number): void {
+  /** Adjusts the bytes held by `reader`; `moreBytes` may be negative. This may abort `reader` itself. */
+  adjust(reader: MessageReader, moreBytes: number): void {
     this.#heldBytes += moreBytes;
     if (reader.heldBytes === 0) this.#unfinished.delete(reader);
     else this.#unfinished.add(reader);
     while (this.#heldBytes > this.#bytesMax) {
       const [oldest] = this.#unfinished;
-      assert(oldest !== undefined, 'what is held belongs to a message');
-      oldest.giveUp(`${this.#bytesMax} bytes of messages are not here whole yet`);
+      assert(oldest !== undefined, 'all held bytes belong to an incomplete message');
+      oldest.abort(`incomplete messages exceed the receive budget of ${this.#bytesMax} bytes`);
     }
   }
 }
 
-/** Cuts what comes on one call or stream into its messages, in the place of grpc-js' own decoder, which holds whatever comes. */
+/** Splits the data of one call into messages. Replaces the decoder of grpc-js, which buffers without a shared limit. */
 export class MessageReader {
-  readonly #intake: Intake;
-  readonly #onGivenUp: (why: string) => void;
-  /** What has come of a message that is not whole, and room for more of it. */
-  #room: Buffer = NOTHING;
+  readonly #budget: ReceiveBudget;
+  readonly #onAbort: (reason: string) => void;
+  /** Holds the incomplete message in its first #filled bytes. */
+  #buffer: Buffer = EMPTY;
   #filled = 0;
-  /** Of that message, with its prefix; 0 while that is not here whole. */
+  /** The length of the incomplete message including its prefix, or 0 until the prefix is complete. */
   #length = 0;
-  #isOver = false;
+  #isClosed = false;
 
-  /** `onGivenUp`: the call is to be ended, and what more comes of it means nothing. */
-  constructor(intake: Intake, onGivenUp: (why: string) => void) {
-    this.#intake = intake;
-    this.#onGivenUp = onGivenUp;
+  /** `onAbort` must end the call. The reader ignores all later data. */
+  constructor(budget: ReceiveBudget, onAbort: (reason: string) => void) {
+    this.#budget = budget;
+    this.#onAbort = onAbort;
   }
 
   get heldBytes(): number {
-    return this.#room.length;
+    return this.#buffer.length;
   }
 
-  /** The messages that are whole now, each a copy with its prefix. Throws when one says that it is too long: grpc-js answers RESOURCE_EXHAUSTED then. */
+  /**
+   * Returns a copy of each message that `data` completes, including its prefix. Throws if a prefix declares too large a
+   * message, which grpc-js reports as RESOURCE_EXHAUSTED.
+   */
   write(data: Buffer): Buffer[] {
-    const whole: Buffer[] = [];
-    for (let at = 0; at < data.length && !this.#isOver; ) {
+    const messages: Buffer[] = [];
+    for (let at = 0; at < data.length && !this.#isClosed; ) {
       if (this.#filled === 0 && data.length - at >= PREFIX_BYTES) {
         const length = this.#lengthAt(data, at);
         if (at + length <= data.length) {
           const message = Buffer.allocUnsafe(length);
           at += data.copy(message, 0, at, at + length);
-          whole.push(message);
+          messages.push(message);
           continue;
         }
         this.#length = length;
       }
       at = this.#gather(data, at);
-      if (this.#length > 0 && this.#filled === this.#length) whole.push(this.#take());
+      if (this.#length > 0 && this.#filled === this.#length) messages.push(this.#take());
     }
-    return whole;
+    return messages;
   }
 
-  /** Counts a message that was whole as if it were not: it cannot be used before its stream ends. Nothing else may come behind it. */
+  /** Charges a complete message to the budget while it waits for the end of its stream. No more data may follow. */
   keep(message: Buffer): void {
-    if (this.#isOver) return;
-    const before = this.#room;
-    this.#room = message;
+    if (this.#isClosed) return;
+    const before = this.#buffer;
+    this.#buffer = message;
     this.#filled = message.length;
     this.#length = message.length;
-    this.#intake.holds(this, message.length - before.length);
+    this.#budget.adjust(this, message.length - before.length);
   }
 
-  /** Nothing more is wanted. */
+  /** Releases the buffer and ignores further data. */
   close(): void {
-    this.#isOver = true;
+    this.#isClosed = true;
     this.#take();
   }
 
-  giveUp(why: string): void {
+  abort(reason: string): void {
     this.close();
-    this.#onGivenUp(why);
+    this.#onAbort(reason);
   }
 
-  /** Returns up to where it has taken the data. */
+  /** Appends data to the incomplete message. Returns the offset of the first unconsumed byte. */
   #gather(data: Buffer, from: number): number {
     const end = Math.min(data.length, from + (this.#length === 0 ? PREFIX_BYTES : this.#length) - this.#filled);
-    this.#makeRoom(this.#filled + end - from);
-    if (this.#isOver) return end;
-    this.#filled += data.copy(this.#room, this.#filled, from, end);
-    if (this.#length === 0 && this.#filled === PREFIX_BYTES) this.#length = this.#lengthAt(this.#room, 0);
+    this.#grow(this.#filled + end - from);
+    if (this.#isClosed) return end;
+    this.#filled += data.copy(this.#buffer, this.#filled, from, end);
+    if (this.#length === 0 && this.#filled === PREFIX_BYTES) this.#length = this.#lengthAt(this.#buffer, 0);
     return end;
   }
 
-  /** Never more than twice what has come: a prefix can say anything. */
-  #makeRoom(bytes: number): void {
-    const before = this.#room;
+  /** Allocates at most twice the received size, because the declared length cannot be trusted. */
+  #grow(bytes: number): void {
+    const before = this.#buffer;
     if (bytes <= before.length) return;
-    // Not from the pool: a few bytes would keep all of it.
-    this.#room = Buffer.allocUnsafeSlow(this.#length === 0 ? PREFIX_BYTES : Math.min(this.#length, 2 * bytes));
-    before.copy(this.#room, 0, 0, this.#filled);
-    this.#intake.holds(this, this.#room.length - before.length);
+    // Avoid the buffer pool, where a few bytes would retain a whole slab.
+    this.#buffer = Buffer.allocUnsafeSlow(this.#length === 0 ? PREFIX_BYTES : Math.min(this.#length, 2 * bytes));
+    before.copy(this.#buffer, 0, 0, this.#filled);
+    this.#budget.adjust(this, this.#buffer.length - before.length);
   }
 
   #take(): Buffer {
-    const message = this.#room;
-    this.#room = NOTHING;
+    const message = this.#buffer;
+    this.#buffer = EMPTY;
     this.#filled = 0;
     this.#length = 0;
-    if (message.length > 0) this.#intake.holds(this, -message.length);
+    if (message.length > 0) this.#budget.adjust(this, -message.length);
     return message;
   }
 
   #lengthAt(bytes: Buffer, at: number): number {
     const length = bytes.readUInt32BE(at + 1);
-    const { messageBytesMax } = this.#intake;
+    const { messageBytesMax } = this.#budget;
     if (length > messageBytesMax) throw new Error(`a message has at most ${messageBytesMax} bytes here, got ${length}`);
     return PREFIX_BYTES + length;
   }

@@ -2,26 +2,38 @@ import { bucketOf, DURATION_BUCKETS } from '../../base/histogram.js';
 
 /** gRPC's status codes are 0 to 16. */
 const CODE_COUNT = 17;
-/** What a status says that is none. */
+/** The gRPC status under which invalid codes are counted. */
 const UNKNOWN = 2;
 
 export type CallType = 'unary' | 'client_stream' | 'server_stream' | 'bidi_stream';
 
-/** What has become of the calls of one method, since the server started. */
+/** Call counts since the server started. */
+export interface CallStats {
+  openCount: number;
+  refusedCount: number;
+  /** Ended because the request, or a later message of the stream, did not arrive in time. */
+  unfinishedCount: number;
+  /** Rejected because the request was compressed. */
+  compressedCount: number;
+  /** Rejected because the caller was not authenticated or not authorized. */
+  deniedCount: number;
+}
+
+/** The call counts of one method since the server started. */
 export interface MethodCounts {
   readonly service: string;
   readonly method: string;
   readonly type: CallType;
   readonly startedCount: number;
-  /** How many calls ended with each status; its code is the place. */
+  /** Completed calls, indexed by status code. */
   readonly codeCounts: Readonly<Float64Array>;
-  /** How many took at most as long as DURATION_BUCKETS says at that place, and longer than at the one before; the last one: longer than all. */
+  /** Completed calls per bucket of DURATION_BUCKETS, not cumulative. The last element counts all slower calls. */
   readonly durationCounts: Readonly<Float64Array>;
   readonly durationSumMs: number;
 }
 
-/** Counts the calls of one method in numbers that are there from the start: a call makes nothing new. */
-export class MethodFigures implements MethodCounts {
+/** Counts the calls of one method without allocating. */
+export class MethodStats implements MethodCounts {
   readonly service: string;
   readonly method: string;
   readonly type: CallType;
@@ -30,7 +42,7 @@ export class MethodFigures implements MethodCounts {
   startedCount = 0;
   durationSumMs = 0;
 
-  /** `path`: `/package.Service/Method`. */
+  /** `path` has the form `/package.Service/Method`. */
   constructor(path: string, { requestStream, responseStream }: { readonly requestStream: boolean; readonly responseStream: boolean }) {
     const [, service = '', method = ''] = path.split('/');
     this.service = service;
@@ -48,17 +60,17 @@ export class MethodFigures implements MethodCounts {
     this.startedCount += 1;
   }
 
-  /** `code` is a gRPC status; a stream takes as long as it is open. */
+  /** Records a completed call. `code` is a gRPC status. For a stream, `tookMs` is how long it was open. */
   handled(code: number, tookMs: number): void {
-    const place = code in this.codeCounts ? code : UNKNOWN;
-    this.codeCounts[place] = (this.codeCounts[place] ?? 0) + 1;
+    const index = code in this.codeCounts ? code : UNKNOWN;
+    this.codeCounts[index] = (this.codeCounts[index] ?? 0) + 1;
     this.durationSumMs += tookMs;
     const bucket = bucketOf(tookMs);
     this.durationCounts[bucket] = (this.durationCounts[bucket] ?? 0) + 1;
   }
 }
 
-/** The same methods of several servers as one. */
+/** Sums the counts of several servers by method. */
 export function sumMethods(lists: readonly (readonly MethodCounts[])[]): readonly MethodCounts[] {
   const sums = new Map<string, MethodCounts>();
   for (const counts of lists.flat()) {
@@ -81,16 +93,4 @@ function plus(one: MethodCounts, other: MethodCounts): MethodCounts {
     durationCounts: added(one.durationCounts, other.durationCounts),
     durationSumMs: one.durationSumMs + other.durationSumMs,
   };
-}
-
-/** What became of calls, since the server started. */
-export interface CallFigures {
-  openCount: number;
-  refusedCount: number;
-  /** Ended because their request did not come, or a later message of their stream not soon enough. */
-  unfinishedCount: number;
-  /** Ended because they are compressed. */
-  compressedCount: number;
-  /** Ended because its caller may not make it, or is not known. */
-  deniedCount: number;
 }

@@ -1,16 +1,180 @@
-import type { ServiceDefinition, UntypedServiceImplementation } from '@grpc/grpc-js';
-
-/** What a handler may ask about the call it serves. */
-export interface CallContext {
-  /** Moment on the Clock's monotonic axis after which nobody waits for the answer; at most DEADLINE_MAX_MS away. */
-  readonly deadlineMs: number;
-  /** True once the caller has gone away. */
-  isCancelled(): boolean;
-  /** Whose share it uses up. Undefined: nobody's (payer.ts). */
-  readonly payer?: string | undefined;
-}
+import {
+  type handleBidiStreamingCall,
+  type handleServerStreamingCall,
+  type Metadata,
+  type sendUnaryData,
+  type ServerDuplexStream,
+  type ServerUnaryCall,
+  type ServerWritableStream,
+  type ServiceDefinition,
+  status,
+  type UntypedServiceImplementation,
+} from '@grpc/grpc-js';
+import type { Clock } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import { Tracing } from '../../base/tracing.js';
+import type { Version } from '../../model/version.js';
+import { quotaKeyOf } from '../auth/authenticator.js';
+import { type OwnName, requireTarget } from '../misdirected.js';
+import { errorToWire } from '../status.js';
 
 export interface Service {
   readonly definition: ServiceDefinition;
   readonly implementation: UntypedServiceImplementation;
+}
+
+/** What a handler knows about the call that it serves. */
+export interface CallContext {
+  /** The monotonic time at which the caller stops waiting; at most DEADLINE_MAX_MS ahead. */
+  readonly deadlineMs: number;
+  /** True once the caller has cancelled or disconnected. */
+  isCancelled(): boolean;
+  /** The quota that the call is charged to, or `undefined` if it is exempt (see quotaKeyOf). */
+  readonly quotaKey?: string | undefined;
+}
+
+/** The parts of a unary call that handlers use. */
+export type HandlerCall<Request> = Pick<
+  ServerUnaryCall<Request, unknown>,
+  'request' | 'metadata' | 'cancelled' | 'getPath' | 'getPeer' | 'getDeadline' | 'getAuthContext'
+>;
+
+/** Longer deadlines are capped at this value. */
+export const DEADLINE_MAX_MS = 600_000;
+
+/** The timeout of a call that has no deadline. */
+const DEADLINE_DEFAULT_MS = 10_000;
+
+type UnaryHandler<Request, Response> = (call: HandlerCall<Request>, answer: sendUnaryData<Response>) => void;
+
+/** Adapts handlers to grpc-js. Converts errors to statuses with our trailer, and deadlines to monotonic times. */
+export class Handlers {
+  readonly #clock: Clock;
+  readonly #routingVersion: () => Version | undefined;
+  readonly #ownName: (() => OwnName) | undefined;
+  readonly #onBug: (error: unknown) => void;
+  /** `undefined` if tracing is disabled. */
+  readonly #tracing = Tracing.find();
+
+  /** `onBug` receives everything that a handler throws, except SeqErrors. */
+  constructor(options: {
+    readonly clock: Clock;
+    readonly onBug: (error: unknown) => void;
+    readonly routingVersion?: () => Version | undefined;
+    /** If set, calls that target another node or cluster are rejected. */
+    readonly ownName?: () => OwnName;
+  }) {
+    this.#clock = options.clock;
+    this.#onBug = options.onBug;
+    this.#routingVersion = options.routingVersion ?? (() => undefined);
+    this.#ownName = options.ownName;
+  }
+
+  /** Wraps a unary handler. A synchronous result is sent without allocating a promise. */
+  unary<Request, Response>(handle: (request: Request, context: CallContext) => Response | Promise<Response>): UnaryHandler<Request, Response> {
+    return this.#traced((call, callback) => {
+      try {
+        this.#requireTarget(call.metadata);
+        const answer = handle(call.request, new UnaryContext(call, this.#clock));
+        if (answer instanceof Promise) {
+          // The catch also covers a response that cannot be serialized.
+          answer.then((value) => callback(null, value)).catch((error: unknown) => callback(this.#toWire(error)));
+        } else callback(null, answer);
+      } catch (error) {
+        callback(this.#toWire(error));
+      }
+    });
+  }
+
+  /** Serves a call inside a span if it belongs to a sampled trace. */
+  #traced<Request, Response>(serve: UnaryHandler<Request, Response>): UnaryHandler<Request, Response> {
+    const tracing = this.#tracing;
+    if (tracing === undefined) return serve;
+    return (call, callback) => {
+      const [traceparent] = call.metadata.get('traceparent');
+      const span = traceparent === undefined ? undefined : tracing.startServerSpan(call.getPath().slice(1), traceparent.toString());
+      if (span === undefined) return serve(call, callback);
+      tracing.within(span, () =>
+        serve(call, (error, answer) => {
+          if (error) span.fail(status[error.code ?? status.UNKNOWN]);
+          else span.end();
+          callback(error, answer);
+        }),
+      );
+    };
+  }
+
+  /** Wraps a server-streaming handler, which must end the stream. If it throws, the stream ends with that error. */
+  serverStream<Request, Response>(
+    handle: (request: Request, stream: ServerWritableStream<Request, Response>) => void,
+  ): handleServerStreamingCall<Request, Response> {
+    return (call) => {
+      try {
+        this.#requireTarget(call.metadata);
+        handle(call.request, call);
+      } catch (error) {
+        call.emit('error', this.#toWire(error));
+      }
+    };
+  }
+
+  /** Wraps a bidirectional handler, which must end the stream. If it throws, the stream ends with that error. */
+  duplex<Request, Response>(handle: (stream: ServerDuplexStream<Request, Response>) => void): handleBidiStreamingCall<Request, Response> {
+    return (call) => {
+      // Peers disconnect routinely. Without a listener, that would crash the process.
+      call.on('error', () => call.end());
+      try {
+        this.#requireTarget(call.metadata);
+        handle(call);
+      } catch (error) {
+        call.emit('error', this.#toWire(error));
+      }
+    };
+  }
+
+  #requireTarget(metadata: Metadata): void {
+    if (this.#ownName !== undefined) requireTarget(metadata, this.#ownName());
+  }
+
+  /** Ends a stream with an error. */
+  refuse(call: { emit(event: 'error', error: unknown): boolean }, error: unknown): void {
+    call.emit('error', this.#toWire(error));
+  }
+
+  /** Converts a thrown value to a status, and reports it if it is a bug. */
+  #toWire(error: unknown) {
+    if (!(error instanceof SeqError)) this.#onBug(error);
+    return errorToWire(error, this.#routingVersion());
+  }
+}
+
+/** Computes the deadline lazily, because most calls never wait. */
+class UnaryContext implements CallContext {
+  readonly #call: HandlerCall<unknown>;
+  readonly #clock: Clock;
+  #deadlineMs: number | undefined;
+
+  constructor(call: HandlerCall<unknown>, clock: Clock) {
+    this.#call = call;
+    this.#clock = clock;
+  }
+
+  get deadlineMs(): number {
+    if (this.#deadlineMs === undefined) {
+      const deadline = this.#call.getDeadline();
+      const wallMs = deadline instanceof Date ? deadline.getTime() : deadline;
+      // gRPC gives the deadline in wall-clock time, so only the remaining duration is meaningful.
+      const leftMs = Number.isFinite(wallMs) ? wallMs - this.#clock.wallMs() : DEADLINE_DEFAULT_MS;
+      this.#deadlineMs = this.#clock.nowMs() + Math.min(leftMs, DEADLINE_MAX_MS);
+    }
+    return this.#deadlineMs;
+  }
+
+  get quotaKey(): string | undefined {
+    return quotaKeyOf(this.#call);
+  }
+
+  isCancelled(): boolean {
+    return this.#call.cancelled;
+  }
 }

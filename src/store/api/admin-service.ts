@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import { optional, SeqError, show } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
-import type { AlarmBoard } from '../../model/alarms.js';
+import type { ActiveAlarms } from '../../model/alarms.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Incarnation, parseName } from '../../model/ids.js';
 import { alarmsToWire, disarm, leaseTermsToWire, versionToWire } from '../../rpc/codec/model.js';
@@ -36,8 +36,7 @@ import {
   type UpdateMemberRequest,
   type UpdateMemberResponse,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
-import type { Handlers } from '../../rpc/server/server.js';
-import type { CallContext, Service } from '../../rpc/server/service.js';
+import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
 import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
@@ -46,16 +45,16 @@ import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
 import type { StoreState } from '../state/state.js';
 import type { Identity } from '../storage/data-dir.js';
 
-/** The longest a call waits for its change, in ms, however long its caller would: then TIMEOUT, and nobody knows what became of it. */
+/** The longest wait for a change, whatever the caller's deadline. The call then fails with an indefinite TIMEOUT. */
 const WAIT_MAX_MS = 30_000;
-/** What is left of the caller's time for the answer to travel, in ms. */
-const ANSWER_MARGIN_MS = 50;
+/** The part of the caller's deadline that is reserved for delivering the reply. */
+const REPLY_MARGIN_MS = 50;
 
-/** What the service needs of a StoreNode. */
+/** What the service needs from a StoreNode. */
 export interface AdministeredNode extends StatusNode, CopiedNode {
   readonly members: MembershipAdmin;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs' | 'raise' | 'hold'>;
-  /** Resolves once another one leads: `name`, or the furthest active voter. */
+  /** Transfers leadership to `name` or the most caught-up active voter. Resolves once another node leads. */
   transferLeader(name: string | undefined): Promise<{ readonly name: string }>;
 }
 
@@ -64,14 +63,14 @@ export interface AdminParts {
   readonly clock: Clock;
   readonly node: AdministeredNode;
   readonly status: () => GetStatusResponse;
-  readonly alarms: AlarmBoard;
+  readonly alarms: ActiveAlarms;
   readonly observe: Observer<StoreEvent>;
   readonly handlers: Handlers;
-  /** Hears what went wrong after its caller was answered. */
+  /** Called for a bug that surfaces after the reply was sent. */
   readonly onFatal: (error: unknown) => void;
 }
 
-/** What operators ask of a StoreSvr: parse, do, answer. Every wait is bounded. */
+/** The StoreSvr's API for operators. Every wait is bounded. */
 export function storeAdminService(parts: AdminParts): Service {
   const { node, handlers } = parts;
   const source = new SnapshotSource(parts);
@@ -117,7 +116,7 @@ export function storeAdminService(parts: AdminParts): Service {
         return {};
       }),
       rejoin: handlers.unary<RejoinRequest, RejoinResponse>(() => {
-        throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: there is nothing that it could put aside`);
+        throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: it has no data to move aside`);
       }),
       disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) => disarm(parts.alarms, request)),
       saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(({ clusterId }, stream) => {
@@ -128,10 +127,10 @@ export function storeAdminService(parts: AdminParts): Service {
   };
 }
 
-/** Throws PERMISSION_DENIED unless the caller means this cluster, or did not say. */
-export function requireCluster(meant: string, clusterId: string): void {
-  if (meant === '' || meant === clusterId) return;
-  throw new SeqError('PERMISSION_DENIED', `this is cluster ${clusterId}, the caller means ${meant}`);
+/** Throws PERMISSION_DENIED if the caller names a different cluster. */
+export function requireCluster(expected: string, clusterId: string): void {
+  if (expected === '' || expected === clusterId) return;
+  throw new SeqError('PERMISSION_DENIED', `this is cluster ${clusterId}, the caller means ${expected}`);
 }
 
 function membersOf(node: AdministeredNode): ListMembersResponse {
@@ -173,7 +172,7 @@ function parseAddresses({ peerAddress, address }: UpdateMemberRequest): { peerAd
   };
 }
 
-/** What others are to dial: no wildcard, no port 0. Throws INVALID_ARGUMENT. */
+/** Throws INVALID_ARGUMENT for an address that others cannot dial, such as a wildcard or port 0. */
 function parseDialable(text: string, what: string): string {
   if (splitAddress(text).port === 0 || isWildcard(text)) {
     throw new SeqError('INVALID_ARGUMENT', `${what}: others must be able to dial it, got ${show(text)}`);
@@ -182,19 +181,19 @@ function parseDialable(text: string, what: string): string {
 }
 
 /**
- * As `work`, but no longer than the caller waits, nor than WAIT_MAX_MS: then TIMEOUT, not definite, for the change may yet
- * be made. What breaks after that is no secret: a bug still ends the process.
+ * Waits for `work` until the caller's deadline or WAIT_MAX_MS, then rejects with an indefinite TIMEOUT, because the
+ * change may still happen. A bug that surfaces later still ends the process.
  */
 function boundedWait<Result>(
   { clock, onFatal }: { readonly clock: Clock; readonly onFatal: (error: unknown) => void },
   { what, context, work }: { readonly what: string; readonly context: CallContext; readonly work: Promise<Result> },
 ): Promise<Result> {
-  const leftMs = Math.max(1, Math.min(WAIT_MAX_MS, context.deadlineMs - clock.nowMs() - ANSWER_MARGIN_MS));
+  const leftMs = Math.max(1, Math.min(WAIT_MAX_MS, context.deadlineMs - clock.nowMs() - REPLY_MARGIN_MS));
   return new Promise((resolve, reject) => {
     let isOver = false;
     const cancel = clock.after(leftMs, () => {
       isOver = true;
-      reject(new SeqError('TIMEOUT', `${what} takes longer than ${Math.round(leftMs)}ms; it may yet be done`, { definite: false }));
+      reject(new SeqError('TIMEOUT', `${what} takes longer than ${Math.round(leftMs)}ms; it may still complete`, { definite: false }));
     });
     work.then(
       (result) => {
@@ -210,7 +209,7 @@ function boundedWait<Result>(
   });
 }
 
-/** What a status needs of a StoreNode. */
+/** What the status needs from a StoreNode. */
 export interface StatusNode {
   readonly identity: Identity;
   readonly state: StoreState;
@@ -223,7 +222,7 @@ export interface StatusNode {
   };
   readonly members: Pick<MembershipAdmin, 'list'>;
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
-  /** The others have told it that it is no member any more. */
+  /** Whether a peer has reported that this node was removed. */
   readonly isRemoved: boolean;
 }
 
@@ -237,12 +236,12 @@ export interface StatusParts {
   /** `host:port` that other StoreSvrs dial. */
   readonly peerAdvertise: string;
   readonly build: Build;
-  readonly alarms: AlarmBoard;
-  /** Undefined: not known, or not yet. */
+  readonly alarms: ActiveAlarms;
+  /** Returns `undefined` while the usage is unknown. */
   readonly diskUse?: (() => DiskUse | undefined) | undefined;
 }
 
-/** What a StoreSvr takes of its disk, and what is left. */
+/** The size of a StoreSvr's data and the free space on its disk. */
 export interface DiskUse {
   readonly dataBytes: number;
   readonly freeBytes: number;
@@ -254,7 +253,7 @@ export interface Build {
   readonly pid: number;
 }
 
-/** This node's own view, for operators; never waits for a quorum. Its uptime counts from here. */
+/** Returns a function that reports this node's local view without waiting for a quorum. Uptime starts at this call. */
 export function storeStatus(parts: StatusParts): () => GetStatusResponse {
   const startedMs = parts.clock.nowMs();
   return () => ({
@@ -269,7 +268,7 @@ export function storeStatus(parts: StatusParts): () => GetStatusResponse {
   });
 }
 
-export function memberToWire(member: MemberView): StoreMember {
+function memberToWire(member: MemberView): StoreMember {
   const { id, name, nodeUuid, peerAddress, address, role, isActive, wantsVote } = member;
   return {
     id,
@@ -291,7 +290,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
   const { raft, state, identity, stateHash, level } = node;
   const members = node.members.list();
   const own = members.find(({ id }) => id === identity.nodeId);
-  const held = heldCounts(node);
+  const owned = ownedCounts(node);
   return {
     nodeId: identity.nodeId,
     nodeUuid: identity.nodeUuid,
@@ -310,10 +309,10 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     geometry: state.cluster?.geometry,
     lease: state.cluster && leaseTermsToWire(state.cluster.lease, state.cluster.waitMs),
     sectionCount: state.sections.length,
-    unassignedCount: state.sections.length - state.allocs.reduce((sum, { incarnation }) => sum + (held.get(incarnation) ?? 0), 0),
+    unassignedCount: state.sections.length - state.allocs.reduce((sum, { incarnation }) => sum + (owned.get(incarnation) ?? 0), 0),
     allocs: state.allocs.map(({ id, address, zone, incarnation, state: standing }): AllocMember => {
       const heardMsAgo = authority.heardMsAgo(incarnation);
-      const sectionCount = held.get(incarnation) ?? 0;
+      const sectionCount = owned.get(incarnation) ?? 0;
       return {
         id,
         address,
@@ -326,7 +325,7 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     members: members.map(memberToWire),
     quarantine: undefined,
     standing: node.isRemoved ? 'removed' : (own?.role ?? 'joining'),
-    // What was committed is what the others dial.
+    // Prefer the committed addresses, because others dial those.
     peerAddress: own?.peerAddress ?? peerAdvertise,
     address: own?.address ?? advertise,
     dataBytes: BigInt(use?.dataBytes ?? 0),
@@ -334,7 +333,8 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
   };
 }
 
-function heldCounts({ state }: StatusNode): ReadonlyMap<Incarnation, number> {
+/** The number of sections that each incarnation owns. */
+export function ownedCounts({ state }: Pick<StatusNode, 'state'>): ReadonlyMap<Incarnation, number> {
   const counts = new Map<Incarnation, number>();
   for (const { owner } of state.sections) if (owner !== undefined) counts.set(owner.incarnation, (counts.get(owner.incarnation) ?? 0) + 1);
   return counts;

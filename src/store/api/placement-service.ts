@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError, show } from '../../base/errors.js';
 import { parseAllocId, toSectionId } from '../../model/ids.js';
 import { checkElection, checkLeaseTerms } from '../../model/lease.js';
-import { collectRuns } from '../../model/window.js';
+import { collectRanges } from '../../model/window.js';
 import {
   leaseTermsToWire,
   numberFromWire,
@@ -14,15 +14,14 @@ import {
 } from '../../rpc/codec/model.js';
 import type { AuditRecord } from '../../rpc/gen/seqsvr/v1/log.js';
 import * as wire from '../../rpc/gen/seqsvr/v1/placement.js';
-import type { Handlers } from '../../rpc/server/server.js';
-import type { Service } from '../../rpc/server/service.js';
+import type { Handlers, Service } from '../../rpc/server/service.js';
 import type { LeaseAuthority, PlacementPort, PlannedMove } from '../arbiter-port.js';
 import type { StoreNode } from '../node.js';
-import type { Command, Motive } from '../state/command.js';
-import type { Result } from '../state/result.js';
+import type { AuditInfo, Command } from '../state/command.js';
+import { refusalError, type Result } from '../state/result.js';
 import type { Cluster, Section } from '../state/state.js';
+import { ownedCounts } from './admin-service.js';
 import { changesOf, type RouteHistory, stepsOf } from './route-history.js';
-import { refusalError } from '../state/result.js';
 
 const HISTORY_DEFAULT = 50;
 const HISTORY_MAX = 500;
@@ -35,39 +34,39 @@ export interface PlacementParts {
   readonly routes: Pick<RouteHistory, 'steps' | 'diff'>;
   readonly handlers: Handlers;
   readonly clock: Clock;
-  /** The longest election timeout of this node, in ms: a lease must outlast two of them. */
+  /** This node's longest election timeout. A lease must outlast two of them. */
   readonly electionMaxMs: number;
 }
 
 /**
- * What operators ask about sections, AllocSvrs and sets: parse, decide or look, answer. Only the leader does, and it looks only after a quorum
- * has confirmed it: one that is paused or cut off may be none any more, and the map of sets is changed on top of what was read.
+ * The operator API for sections, AllocSvrs and sets, served only by the leader. Reads wait for a quorum to confirm
+ * leadership, because a paused or partitioned leader may be deposed, and changes to the set map build on what was read.
  */
 export function placementService(parts: PlacementParts): Service {
   const { handlers } = parts;
-  const desk = new Desk(parts);
+  const service = new PlacementHandlers(parts);
   return {
     definition: wire.PlacementServiceService,
     implementation: {
-      getArbiter: handlers.unary<wire.GetArbiterRequest, wire.GetArbiterResponse>(() => desk.arbiter()),
-      getHistory: handlers.unary<wire.GetHistoryRequest, wire.GetHistoryResponse>((request) => desk.history(request)),
-      getRouteHistory: handlers.unary<wire.GetRouteHistoryRequest, wire.GetRouteHistoryResponse>((request) => desk.routeHistory(request)),
-      diffRoutes: handlers.unary<wire.DiffRoutesRequest, wire.DiffRoutesResponse>((request) => desk.diffRoutes(request)),
-      listSections: handlers.unary<wire.ListSectionsRequest, wire.ListSectionsResponse>((request) => desk.sections(request)),
-      moveSections: handlers.unary<wire.MoveSectionsRequest, wire.MoveSectionsResponse>((request) => desk.move(request)),
-      rebalance: handlers.unary<wire.RebalanceRequest, wire.RebalanceResponse>((request) => desk.rebalance(request)),
-      pinSections: handlers.unary<wire.PinSectionsRequest, wire.PinSectionsResponse>((request) => desk.pin(request)),
-      setPolicy: handlers.unary<wire.SetPolicyRequest, wire.SetPolicyResponse>((request) => desk.setPolicy(request)),
-      setLease: handlers.unary<wire.SetLeaseRequest, wire.SetLeaseResponse>((request) => desk.setLease(request)),
-      drainAlloc: handlers.unary<wire.DrainAllocRequest, wire.DrainAllocResponse>((request) => desk.drain(request)),
-      removeAlloc: handlers.unary<wire.RemoveAllocRequest, wire.RemoveAllocResponse>((request) => desk.remove(request)),
-      getSets: handlers.unary<wire.GetSetsRequest, wire.GetSetsResponse>(() => desk.sets()),
-      setSets: handlers.unary<wire.SetSetsRequest, wire.SetSetsResponse>((request) => desk.setSets(request)),
+      getArbiter: handlers.unary<wire.GetArbiterRequest, wire.GetArbiterResponse>(() => service.arbiter()),
+      getHistory: handlers.unary<wire.GetHistoryRequest, wire.GetHistoryResponse>((request) => service.history(request)),
+      getRouteHistory: handlers.unary<wire.GetRouteHistoryRequest, wire.GetRouteHistoryResponse>((request) => service.routeHistory(request)),
+      diffRoutes: handlers.unary<wire.DiffRoutesRequest, wire.DiffRoutesResponse>((request) => service.diffRoutes(request)),
+      listSections: handlers.unary<wire.ListSectionsRequest, wire.ListSectionsResponse>((request) => service.sections(request)),
+      moveSections: handlers.unary<wire.MoveSectionsRequest, wire.MoveSectionsResponse>((request) => service.move(request)),
+      rebalance: handlers.unary<wire.RebalanceRequest, wire.RebalanceResponse>((request) => service.rebalance(request)),
+      pinSections: handlers.unary<wire.PinSectionsRequest, wire.PinSectionsResponse>((request) => service.pin(request)),
+      setPolicy: handlers.unary<wire.SetPolicyRequest, wire.SetPolicyResponse>((request) => service.setPolicy(request)),
+      setLease: handlers.unary<wire.SetLeaseRequest, wire.SetLeaseResponse>((request) => service.setLease(request)),
+      drainAlloc: handlers.unary<wire.DrainAllocRequest, wire.DrainAllocResponse>((request) => service.drain(request)),
+      removeAlloc: handlers.unary<wire.RemoveAllocRequest, wire.RemoveAllocResponse>((request) => service.remove(request)),
+      getSets: handlers.unary<wire.GetSetsRequest, wire.GetSetsResponse>(() => service.sets()),
+      setSets: handlers.unary<wire.SetSetsRequest, wire.SetSetsResponse>((request) => service.setSets(request)),
     },
   };
 }
 
-class Desk {
+class PlacementHandlers {
   readonly #parts: PlacementParts;
 
   constructor(parts: PlacementParts) {
@@ -79,13 +78,12 @@ class Desk {
     await node.confirmLeadership();
     const { lease, waitMs, policy } = this.#cluster;
     const { sections, allocs } = node.state;
-    const held = new Map<string, number>();
-    for (const { owner } of sections) if (owner !== undefined) held.set(owner.incarnation, (held.get(owner.incarnation) ?? 0) + 1);
+    const owned = ownedCounts(node);
     return {
       term: BigInt(node.raft.term),
       policy: policyToWire(policy),
       lease: leaseTermsToWire(lease, waitMs),
-      heldBackBy: placement.heldBy ?? '',
+      heldBackBy: placement.blockedBy ?? '',
       unassignedCount: sections.filter(({ owner }) => owner === undefined).length,
       movingCount: sections.filter(({ next }) => next !== undefined).length,
       plan: placement.plan().map((move) => this.#moveToWire(move)),
@@ -95,7 +93,7 @@ class Desk {
         zone,
         state,
         incarnation,
-        sectionCount: held.get(incarnation) ?? 0,
+        sectionCount: owned.get(incarnation) ?? 0,
         heardMsAgo: BigInt(Math.round(authority.heardMsAgo(incarnation) ?? -1)),
         waitLeftMs: Math.round(placement.waitLeftMs(incarnation)),
         callsPerSecond: Math.round(placement.callsPerSecond(incarnation)),
@@ -138,7 +136,7 @@ class Desk {
     const { version, geometry } = this.#cluster;
     if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
     const { sections } = state;
-    const runs = collectRuns({
+    const ranges = collectRanges({
       count: sections.length,
       isAlike: (one, other) => isAlike(sections[one], sections[other]),
       make: (first, count) => ({ first, count, section: sections[first] }),
@@ -146,7 +144,7 @@ class Desk {
     return {
       version: versionToWire(version),
       geometry,
-      sections: runs.flatMap(({ first, count, section }) =>
+      sections: ranges.flatMap(({ first, count, section }) =>
         section === undefined || (allocId !== '' && section.owner?.allocId !== allocId) ? [] : [viewOf(section, first, count)],
       ),
     };
@@ -155,21 +153,21 @@ class Desk {
   async move({ firstSection, sectionCount, toAllocId, isDryRun, reason }: wire.MoveSectionsRequest): Promise<wire.MoveSectionsResponse> {
     const { node, placement } = this.#parts;
     node.requireLeading();
-    const run = { firstSection, sectionCount };
-    const moves = await placement.move(run, parseAllocId(toAllocId), { isDryRun, reason: this.#motive(reason).reason });
+    const range = { firstSection, sectionCount };
+    const moves = await placement.move(range, parseAllocId(toAllocId), { isDryRun, reason: this.#auditInfo(reason).reason });
     return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
 
   async rebalance({ isDryRun, reason }: wire.RebalanceRequest): Promise<wire.RebalanceResponse> {
     const { node, placement } = this.#parts;
     node.requireLeading();
-    const moves = await placement.rebalance({ isDryRun, reason: this.#motive(reason).reason });
+    const moves = await placement.rebalance({ isDryRun, reason: this.#auditInfo(reason).reason });
     return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
 
   async pin({ firstSection, sectionCount, isOver, reason }: wire.PinSectionsRequest): Promise<wire.PinSectionsResponse> {
-    const run = { firstSection: toSectionId(firstSection), sectionCount };
-    const result = await this.#propose({ type: 'pin', ...run, isPinned: !isOver, ...this.#motive(reason) });
+    const range = { firstSection: toSectionId(firstSection), sectionCount };
+    const result = await this.#propose({ type: 'pin', ...range, isPinned: !isOver, ...this.#auditInfo(reason) });
     return { changedCount: result.type === 'decided' ? result.sectionCount : 0 };
   }
 
@@ -178,7 +176,7 @@ class Desk {
     const parsed = policyFromWire(policy);
     for (const id of parsed.standbys)
       if (this.#parts.node.state.alloc(id) === undefined) throw invalid(`standby ${id} is not registered in this set`);
-    await this.#propose({ type: 'setPolicy', policy: parsed, ...this.#motive(reason) });
+    await this.#propose({ type: 'setPolicy', policy: parsed, ...this.#auditInfo(reason) });
     return { policy: policyToWire(this.#cluster.policy) };
   }
 
@@ -189,7 +187,7 @@ class Desk {
     const terms = { leaseMs, driftPpm, marginMs };
     checkLeaseTerms(terms);
     checkElection({ leaseMs, electionMaxMs: this.#parts.electionMaxMs });
-    await this.#propose({ type: 'setLease', lease: terms, ...this.#motive(reason) });
+    await this.#propose({ type: 'setLease', lease: terms, ...this.#auditInfo(reason) });
     const { lease: committed, waitMs } = this.#cluster;
     return { lease: leaseTermsToWire(committed, waitMs) };
   }
@@ -201,16 +199,16 @@ class Desk {
     const id = parseAllocId(allocId);
     const alloc = state.alloc(id);
     if (alloc === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
-    const motive = this.#motive(reason);
+    const auditInfo = this.#auditInfo(reason);
     await this.#propose(
-      isOver ? { type: 'resume', allocId: id, ...motive } : { type: 'drain', allocId: id, incarnation: alloc.incarnation, ...motive },
+      isOver ? { type: 'resume', allocId: id, ...auditInfo } : { type: 'drain', allocId: id, incarnation: alloc.incarnation, ...auditInfo },
     );
     return {};
   }
 
   async remove({ allocId, reason }: wire.RemoveAllocRequest): Promise<wire.RemoveAllocResponse> {
     this.#parts.node.requireLeading();
-    await this.#propose({ type: 'removeAlloc', allocId: parseAllocId(allocId), ...this.#motive(reason) });
+    await this.#propose({ type: 'removeAlloc', allocId: parseAllocId(allocId), ...this.#auditInfo(reason) });
     return {};
   }
 
@@ -226,7 +224,7 @@ class Desk {
       basedOn: numberFromWire(basedOn, 'based_on'),
       sets: setMapFromWire(sets),
       isCopy,
-      ...this.#motive(reason),
+      ...this.#auditInfo(reason),
     });
     return { sets: setMapToWire(this.#cluster.sets) };
   }
@@ -244,7 +242,7 @@ class Desk {
     return { firstSection, sectionCount, fromAllocId: from, toAllocId, reason };
   }
 
-  #motive(reason: string): Motive {
+  #auditInfo(reason: string): AuditInfo {
     if (reason.length > REASON_MAX) throw invalid(`a reason has at most ${REASON_MAX} characters, got ${reason.length}`);
     return { reason, atMs: this.#parts.clock.wallMs() };
   }

@@ -10,18 +10,18 @@ import {
 import { RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { StoreServiceService } from '../../rpc/gen/seqsvr/v1/store.js';
 import { Health } from '../../rpc/server/health.js';
-import { Handlers, type RpcServer, type ServerFigures, sumFigures } from '../../rpc/server/server.js';
-import type { Service } from '../../rpc/server/service.js';
-import { grpcWire, type Wire } from '../../rpc/transport.js';
+import { type RpcServer, type ServerStats, sumServerStats } from '../../rpc/server/server.js';
+import { Handlers, type Service } from '../../rpc/server/service.js';
+import { grpcTransport, type Transport } from '../../rpc/transport.js';
 import type { Identity } from '../storage/data-dir.js';
 import { type Build, requireCluster } from './admin-service.js';
 
 export interface QuarantineServerOptions {
   readonly name: string;
   readonly clusterId: string;
-  /** Whose data it was. Undefined: that cannot be read any more. */
+  /** The identity of the data directory, or `undefined` if it is unreadable. */
   readonly identity: Identity | undefined;
-  /** What was found, and when. */
+  /** The corruption that was found, and when. */
   readonly quarantine: { readonly reason: string; readonly sinceUnixMs: number };
   /** `host:port` of the store API. */
   readonly listen: string;
@@ -29,20 +29,20 @@ export interface QuarantineServerOptions {
   readonly peerAdvertise: string;
   readonly build: Build;
   readonly clock: Clock;
-  /** How calls travel. Default: gRPC. */
-  readonly wire?: Wire | undefined;
-  /** Puts the damaged data aside and resolves with where it is, once that is on disk. A rejection ends the process. */
+  /** Defaults to gRPC. */
+  readonly wire?: Transport | undefined;
+  /** Moves the corrupt data aside and resolves with its new path once that is durable. A rejection ends the process. */
   readonly setAside: () => Promise<string>;
-  /** Hears a bug, or that the data could not be put aside: the process must end. */
+  /** Called on a bug or if the data could not be moved. The process must exit. */
   readonly onFatal: (error: unknown) => void;
 }
 
 /**
- * What a StoreSvr is while its data cannot be believed: it says so, and does nothing else. No Raft, no peer listener: it
- * votes for nobody, acknowledges nothing and answers no read (DESIGN 3.6).
+ * Replaces a StoreSvr whose data cannot be trusted, and only reports that fact. It has no Raft and no peer listener, so
+ * it never votes, acknowledges entries or serves reads (allocation rule 26).
  */
 export class QuarantineServer {
-  /** Resolves once an operator had the data put aside and was told: stop this server and start as a joiner. */
+  /** Resolves once Rejoin has moved the data aside. The caller then stops this server and starts a joining node. */
   readonly rejoined: Promise<void>;
   readonly #options: QuarantineServerOptions;
   readonly #health = new Health(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
@@ -59,7 +59,7 @@ export class QuarantineServer {
     });
   }
 
-  /** Throws INVALID_ARGUMENT when the address cannot be had. */
+  /** Throws INVALID_ARGUMENT if the address cannot be bound. */
   static async start(options: QuarantineServerOptions): Promise<QuarantineServer> {
     const server = new QuarantineServer(options);
     const handlers = new Handlers({ clock: options.clock, onBug: options.onFatal });
@@ -70,7 +70,7 @@ export class QuarantineServer {
       server.#adminService(handlers, why),
       server.#health.service(handlers),
     ];
-    server.#server = await (options.wire ?? grpcWire).serve({ address: options.listen, services, clock: options.clock });
+    server.#server = await (options.wire ?? grpcTransport).serve({ address: options.listen, services, clock: options.clock });
     return server;
   }
 
@@ -78,12 +78,12 @@ export class QuarantineServer {
     return this.#server?.address ?? '';
   }
 
-  /** What the gates of its port have counted. */
-  get gateFigures(): ServerFigures {
-    return sumFigures(this.#server === undefined ? [] : [this.#server]);
+  /** The call and connection stats of the listener. */
+  get serverStats(): ServerStats {
+    return sumServerStats(this.#server === undefined ? [] : [this.#server]);
   }
 
-  /** Lets the answer of a Rejoin leave, then closes. */
+  /** Closes gracefully, so that the reply to Rejoin is still sent. */
   async stop(): Promise<void> {
     this.#health.close();
     await this.#server?.close();
@@ -128,12 +128,12 @@ export class QuarantineServer {
           members: [],
         },
       },
-      // The quarantine itself says more than an alarm.
+      // The quarantine field makes an alarm redundant.
       alarms: [],
     };
   }
 
-  /** Asked twice at once, it is done once. What was asked for is checked first: the answer to a repeat is the same. */
+  /** Validates every request but moves the data only once, so concurrent or repeated calls get the same reply. */
   async #rejoin(request: RejoinRequest): Promise<RejoinResponse> {
     const { clusterId, identity, setAside, onFatal } = this.#options;
     requireCluster(request.clusterId, clusterId);
@@ -154,7 +154,7 @@ export class QuarantineServer {
   }
 }
 
-/** Every method of a service answers UNAVAILABLE with the reason, definite: nothing was done. */
+/** Builds a service whose methods all fail with a definite UNAVAILABLE. */
 function refusing(definition: Service['definition'], handlers: Handlers, why: string): Service {
   const refuse = (): never => {
     throw new SeqError('UNAVAILABLE', why, { definite: true });

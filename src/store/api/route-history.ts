@@ -1,15 +1,15 @@
 import { SeqError } from '../../base/errors.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
-import { eachChange } from '../../model/routing-delta.js';
+import { forEachChange } from '../../model/routing-delta.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { isNewer, isSame, showVersion, type Version } from '../../model/version.js';
-import { appendRun } from '../../model/window.js';
+import { appendRange } from '../../model/window.js';
 import { versionFromWire, versionToWire } from '../../rpc/codec/model.js';
 import type { Version as WireVersion } from '../../rpc/gen/seqsvr/v1/common.js';
 import type { DiffRoutesRequest, RouteChange as RouteChangeInPlacement, RouteStep as WireStep } from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { StoreState } from '../state/state.js';
 
-/** Who had neighbouring sections, and who has them after it. Undefined: nobody served them. */
+/** A range's change of owner. `from` or `to` is `undefined` if the range was or became unassigned. */
 export interface RouteChange {
   readonly firstSection: SectionId;
   readonly sectionCount: number;
@@ -22,21 +22,21 @@ export interface RouteChange {
 /** One new version of the routing table. */
 export interface RouteStep {
   readonly version: Version;
-  /** When it was applied here, by this store's wall clock, in ms since 1970. */
+  /** When this store applied the version, as Unix time on its own clock. */
   readonly atMs: number;
   readonly changes: readonly RouteChange[];
-  /** AllocSvrs that came with it, and that went. */
+  /** The AllocSvrs that this version added. */
   readonly came: readonly AllocId[];
   readonly gone: readonly AllocId[];
 }
 
-/** Versions that one store remembers, and changes of all of them together: beyond either the oldest are forgotten. */
+/** Maximum versions, and changes across all versions, that a store keeps. Above either limit it drops the oldest. */
 export const STEPS_MAX = 1_000;
 const CHANGES_MAX = 50_000;
 
 /**
- * The versions of the routing table that this process has applied. In its memory and not in the replicated state: releases
- * and registrations make versions by the thousand, and each would be one more record on every disk, in every digest and snapshot.
+ * The routing table versions that this process has applied. They are not replicated, because releases and registrations
+ * create thousands, and each would add a record to every disk, digest and snapshot.
  */
 export class RouteHistory {
   #steps: RouteStep[] = [];
@@ -45,7 +45,7 @@ export class RouteHistory {
   #base: Version | undefined;
   #newest: RoutingTable | undefined;
 
-  /** A table that is not newer than the last one changes nothing; one of another generation begins anew. */
+  /** Ignores a table that is not newer than the last. A new generation restarts the history. */
   note(table: RoutingTable, atMs: number): void {
     const before = this.#newest;
     if (before !== undefined && !isNewer(table.version, before.version)) return;
@@ -66,7 +66,7 @@ export class RouteHistory {
     return this.#steps;
   }
 
-  /** What changed hands from one version to a later one; what is there twice is told once. Throws INVALID_ARGUMENT for versions that are not known here. */
+  /** Returns the net changes of owner between two versions. Throws INVALID_ARGUMENT for an unknown version. */
   diff(from: Version, to: Version): readonly RouteChange[] {
     if (isNewer(from, to))
       throw new SeqError('INVALID_ARGUMENT', `the first version must be the older one, got ${showVersion(from)} and ${showVersion(to)}`);
@@ -94,37 +94,40 @@ export class RouteHistory {
   }
 }
 
-/** What is left of changes that came one after the other. Goes from edge to edge and not by section: the leader would stand still while it counts a million of them for each change. */
+/**
+ * Collapses consecutive changes into their net effect. It iterates over range boundaries, because visiting a million
+ * sections per change would block the leader.
+ */
 function netOf(changes: readonly RouteChange[]): readonly RouteChange[] {
   const edges = [...new Set(changes.flatMap(({ firstSection, sectionCount }) => [firstSection, firstSection + sectionCount]))].sort(
     (one, other) => one - other,
   );
-  const placeOf = new Map(edges.map((edge, place) => [edge, place]));
-  /** The first change between each edge and the next one, and the last. */
+  const indexOf = new Map(edges.map((edge, index) => [edge, index]));
+  /** The first and the last change between each boundary and the next. */
   const firsts: (RouteChange | undefined)[] = edges.map(() => undefined);
   const lasts = [...firsts];
   for (const change of changes) {
-    const end = placeOf.get(change.firstSection + change.sectionCount) ?? 0;
-    for (let place = placeOf.get(change.firstSection) ?? end; place < end; place += 1) {
-      firsts[place] ??= change;
-      lasts[place] = change;
+    const end = indexOf.get(change.firstSection + change.sectionCount) ?? 0;
+    for (let index = indexOf.get(change.firstSection) ?? end; index < end; index += 1) {
+      firsts[index] ??= change;
+      lasts[index] = change;
     }
   }
-  const runs: RouteChange[] = [];
-  for (const [place, edge] of edges.entries()) {
-    const [first, last] = [firsts[place], lasts[place]];
+  const ranges: RouteChange[] = [];
+  for (const [index, edge] of edges.entries()) {
+    const [first, last] = [firsts[index], lasts[index]];
     if (first === undefined || last === undefined) continue;
     const { from, fromEpoch } = first;
-    appendRun(runs, { ...last, firstSection: edge as SectionId, sectionCount: (edges[place + 1] ?? edge) - edge, from, fromEpoch }, isAlike);
+    appendRange(ranges, { ...last, firstSection: edge as SectionId, sectionCount: (edges[index + 1] ?? edge) - edge, from, fromEpoch }, isAlike);
   }
-  return runs;
+  return ranges;
 }
 
 function stepBetween(older: RoutingTable, newer: RoutingTable, atMs: number): RouteStep {
   const changes: RouteChange[] = [];
-  eachChange(older, newer, (run, before, after) => {
-    const change = { ...run, from: before.ownerId, fromEpoch: before.epoch, to: after.ownerId, toEpoch: after.epoch };
-    appendRun(changes, change, isAlike);
+  forEachChange(older, newer, (range, before, after) => {
+    const change = { ...range, from: before.ownerId, fromEpoch: before.epoch, to: after.ownerId, toEpoch: after.epoch };
+    appendRange(changes, change, isAlike);
   });
   const idsIn = (table: RoutingTable): ReadonlySet<AllocId> => new Set(table.allocs.map(({ id }) => id));
   const [ids, formerIds] = [idsIn(newer), idsIn(older)];
@@ -141,7 +144,7 @@ function isAlike(one: RouteChange, other: RouteChange): boolean {
   return one.from === other.from && one.fromEpoch === other.fromEpoch && one.to === other.to && one.toEpoch === other.toEpoch;
 }
 
-/** The last versions of the routing table, each with the reason of the decision that made it, where one did. Throws INVALID_ARGUMENT for too high a limit. */
+/** Returns the latest versions, each with the reason for it. Throws INVALID_ARGUMENT if the limit is too high. */
 export function stepsOf({ steps }: Pick<RouteHistory, 'steps'>, { audit, version }: StoreState, limit: number): WireStep[] {
   if (limit > STEPS_MAX) throw invalid(`limit must be at most ${STEPS_MAX}, got ${limit}`);
   const decisions = audit.filter((decision) => decision.version.generation === version.generation);
@@ -150,11 +153,11 @@ export function stepsOf({ steps }: Pick<RouteHistory, 'steps'>, { audit, version
     version: versionToWire(step.version),
     atUnixMs: BigInt(Math.floor(step.atMs)),
     sectionCount: step.changes.reduce((sum, { sectionCount }) => sum + sectionCount, 0),
-    reason: reasons.get(step.version.value) ?? storyOf(step),
+    reason: reasons.get(step.version.value) ?? describeStep(step),
   }));
 }
 
-/** `generation`: the present one, which versions without one mean. Throws INVALID_ARGUMENT for versions that are not known. */
+/** A version without a generation refers to the current `generation`. Throws INVALID_ARGUMENT for an unknown version. */
 export function changesOf(routes: Pick<RouteHistory, 'diff'>, { from, to }: DiffRoutesRequest, generation: number): RouteChangeInPlacement[] {
   const parse = (version: WireVersion | undefined) => {
     if (version === undefined) throw invalid('a diff needs two versions');
@@ -170,14 +173,14 @@ export function changesOf(routes: Pick<RouteHistory, 'diff'>, { from, to }: Diff
   }));
 }
 
-/** Why a version came that no decision explains. */
-function storyOf({ came, gone, changes }: RouteStep): string {
+/** Describes a version that no decision explains. */
+function describeStep({ came, gone, changes }: RouteStep): string {
   const parts = [
     ...(came.length === 0 ? [] : [`registered: ${came.join(', ')}`]),
     ...(gone.length === 0 ? [] : [`gone: ${gone.join(', ')}`]),
     ...(changes.length === 0 || came.length + gone.length > 0 ? [] : ['handed over by their owner']),
   ];
-  return parts.length === 0 ? 'an address changed, or who is a member' : parts.join('; ');
+  return parts.length === 0 ? 'an address or the membership changed' : parts.join('; ');
 }
 
 function invalid(message: string): SeqError {

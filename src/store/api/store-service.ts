@@ -4,7 +4,7 @@ import { optional, SeqError } from '../../base/errors.js';
 import { splitAddress } from '../../model/address.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
 import { TableHistory } from '../../model/routing-delta.js';
-import { isNewer, type Version } from '../../model/version.js';
+import { isNewer } from '../../model/version.js';
 import {
   callerFromWire,
   callerVersionFromWire,
@@ -14,7 +14,7 @@ import {
   incomingToWire,
   leaseTermsToWire,
   numberFromWire,
-  sectionRunFromWire,
+  sectionRangeFromWire,
   seqFromWire,
   setMapToWire,
   tableToWire,
@@ -46,23 +46,23 @@ import {
 } from '../../rpc/gen/seqsvr/v1/store.js';
 import { LOADS_MAX, RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import { isSameCluster, misdirected } from '../../rpc/misdirected.js';
-import type { Handlers } from '../../rpc/server/server.js';
-import type { Service } from '../../rpc/server/service.js';
+import type { Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
 import type { SectionLoad } from '../client/types.js';
 import type { StoreNode } from '../node.js';
 import type { Caller } from '../state/command.js';
+import { refusalError, refuseSuperseded } from '../state/result.js';
 import type { RaiseOutcome, Result } from '../state/state-machine.js';
 import type { Cluster } from '../state/state.js';
-import { refusalError, refuseSuperseded } from '../state/result.js';
+import type { Watchers } from './watchers.js';
 
-/** What callers are told to wait, in ms, until the first leader has founded the cluster: about an election. */
+/** The retry hint before the cluster is bootstrapped, about one election. */
 const STARTING_RETRY_AFTER_MS = 200;
-/** What a run is told to wait, in ms, while its sections are being given away: about one commit. */
+/** The retry hint while the caller's sections are being reassigned, about one commit. */
 const DECIDING_RETRY_AFTER_MS = 50;
 
-/** What AllocSvrs ask: decode, ask the node, encode. Only a leader answers. */
+/** The API for AllocSvrs, served only by the leader. */
 export function storeService(parts: {
   readonly node: StoreNode;
   readonly authority: LeaseAuthority;
@@ -94,7 +94,7 @@ export function storeService(parts: {
   };
 }
 
-/** The table, for whoever has none yet: any StoreSvr answers with what it has applied. */
+/** Serves the routing table to clients that have none yet. Any StoreSvr replies from its applied state. */
 export function storeRouteService(node: StoreNode, handlers: Handlers): Service {
   const history = new TableHistory();
   const getRoute = handlers.unary<GetRouteRequest, GetRouteResponse>(({ routingVersion, setsVersion }) => {
@@ -114,7 +114,7 @@ export function storeRouteService(node: StoreNode, handlers: Handlers): Service 
   return { definition: RouteServiceService, implementation: { getRoute } };
 }
 
-/** What an incarnation may serve by the state as applied here. */
+/** What an incarnation may serve according to the applied state. */
 export function assignmentOf(node: StoreNode, caller: Caller): Assignment | undefined {
   const table = node.state.table();
   if (table === undefined) return undefined;
@@ -148,8 +148,8 @@ async function register(node: StoreNode, request: RegisterRequest): Promise<Regi
 }
 
 /**
- * Renewal = reading the routing table, confirmed by a quorum in a round that began after this request came
- * (DESIGN 3.3). Everything is checked again after the wait; the answer is noted in the turn that gives it.
+ * A renewal is a read of the routing table, confirmed by a quorum round that started after the request arrived
+ * (allocation rule 17). All checks are repeated after the wait, and the renewal is recorded in the turn that replies.
  */
 async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewRequest): Promise<RenewResponse> {
   const caller = callerFromWire(request);
@@ -160,7 +160,7 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   requireCurrent(node, caller);
   requireRenewable(authority, caller);
   node.level.admitAlloc(caller, request.knownLevel ?? 0);
-  authority.heard(caller.incarnation, loadsOf(request), request.unusedCount);
+  authority.recordRenewal(caller.incarnation, loadsOf(request), request.unusedCount);
   const isStale = isNewer(node.state.version, callerVersionFromWire(request.routingVersion));
   const { lease, waitMs } = clusterOf(node);
   return { lease: leaseTermsToWire(lease, waitMs), assignment: isStale ? assignmentOf(node, caller) : undefined };
@@ -185,11 +185,11 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
   atMost(RELEASES_PER_REQUEST_MAX, request.releases.length, 'releases');
   node.requireLeading();
   const { geometry } = clusterOf(node);
-  const releases = request.releases.map((run) => ({
-    ...sectionRunFromWire(run, geometry),
-    epoch: epochFromWire(run.epoch),
-    trueMax: seqFromWire(run.trueMax),
-    ...optional('digest', digestFromWire(run.digest)),
+  const releases = request.releases.map((range) => ({
+    ...sectionRangeFromWire(range, geometry),
+    epoch: epochFromWire(range.epoch),
+    trueMax: seqFromWire(range.trueMax),
+    ...optional('digest', digestFromWire(range.digest)),
   }));
   const { result } = await node.propose({ type: 'release', ...caller, generation: numberFromWire(request.generation, 'generation'), releases });
   throwRefusal(result);
@@ -206,11 +206,14 @@ async function drain(node: StoreNode, authority: LeaseAuthority, clock: Clock, r
   const { leaseMs } = clusterOf(node).lease;
   const isAlive = (incarnation: Incarnation): boolean => (authority.heardMsAgo(incarnation) ?? Number.POSITIVE_INFINITY) < leaseMs;
   const successors = node.state.allocs.filter(({ state, incarnation }) => state === 'joined' && isAlive(incarnation));
-  // Applied here, so this state has every grant that came before the mark, and there will be none after it.
+  // The drain is applied, so this state contains every earlier grant, and no more will follow.
   return { assignment: assignmentOf(node, caller), successorCount: successors.length };
 }
 
-/** Answered only after a quorum round that began after this request came: whoever asked before it still owned what this says. */
+/**
+ * Replies only after a quorum round that started after the request arrived, so the result holds for every call that the
+ * AllocSvr had received by then (allocation rule 29).
+ */
 async function confirm(node: StoreNode, request: ConfirmRequest): Promise<ConfirmResponse> {
   const caller = callerFromWire(request);
   atMost(RAISES_PER_REQUEST_MAX, request.sections.length, 'sections');
@@ -233,7 +236,7 @@ async function reportDeath(node: StoreNode, clock: Clock, request: ReportDeathRe
   return {};
 }
 
-/** What a renewal says of the caller's sections; what is no section of the set is left out. */
+/** Parses the section loads that a renewal reports. */
 function loadsOf({ loads }: RenewRequest): SectionLoad[] {
   atMost(LOADS_MAX, loads.length, 'loads');
   return loads.map(({ section, callsPerSecond }) => ({ section: toSectionId(section), callsPerSecond }));
@@ -249,7 +252,7 @@ async function load(node: StoreNode, request: LoadRequest): Promise<LoadResponse
 
 function requireRenewable(authority: LeaseAuthority, caller: Caller): void {
   if (!authority.mayRenew(caller.incarnation)) {
-    throw new SeqError('UNAVAILABLE', `the sections of ${caller.allocId} are being given away; ask again`, {
+    throw new SeqError('UNAVAILABLE', `the sections of ${caller.allocId} are being reassigned; try again`, {
       definite: true,
       retryAfterMs: DECIDING_RETRY_AFTER_MS,
     });
@@ -257,8 +260,8 @@ function requireRenewable(authority: LeaseAuthority, caller: Caller): void {
 }
 
 /**
- * Throws unless this node leads and the run is the newest of its AllocSvr. That it is not is said only after a quorum
- * round: a deposed leader that has not noticed yet must not end a run that the new leader knows.
+ * Throws unless this node is the leader and the caller is its AllocSvr's newest incarnation. The caller is rejected
+ * only after a quorum round, because a deposed leader must not end an incarnation that the new leader knows.
  */
 async function confirmCurrent(node: StoreNode, caller: Caller): Promise<void> {
   node.requireLeading();
@@ -268,7 +271,7 @@ async function confirmCurrent(node: StoreNode, caller: Caller): Promise<void> {
   requireCurrent(node, caller);
 }
 
-/** Throws NOT_OWNER for a run that a newer one of the same AllocSvr has superseded, or that never registered. */
+/** Throws NOT_OWNER if the incarnation is superseded or was never registered. */
 function requireCurrent(node: StoreNode, caller: Caller): void {
   if (node.state.isCurrent(caller)) return;
   const known = node.state.alloc(caller.allocId) === undefined ? 'is not registered' : 'is superseded by a newer one';
@@ -282,7 +285,7 @@ function clusterOf(node: StoreNode): Cluster {
   return cluster;
 }
 
-/** What the state machine refused, as an error: the entry changed nothing, so it is definite. */
+/** Throws a refusal of the state machine. The error is definite, because the entry changed nothing. */
 function throwRefusal(result: Result): void {
   if (result.type === 'refused') throw refusalError(result);
 }
@@ -300,72 +303,4 @@ function outcomeToWire(outcome: RaiseOutcome): WireOutcome {
 
 function atMost(limit: number, count: number, what: string): void {
   if (count > limit) throw new SeqError('INVALID_ARGUMENT', `a request carries at most ${limit} ${what}, got ${count}`);
-}
-
-/** AllocSvrs that one leader pushes tables to. */
-const WATCHERS_MAX = 10_000;
-/** Tables that may wait in one stream; a reader this slow is cut and asks again. */
-const WAITING_TABLES_MAX = 16;
-
-/** The stream of one watcher, as far as it is used here. */
-export interface WatchStream {
-  readonly writableLength: number;
-  write(response: WatchResponse): boolean;
-  end(): void;
-  on(event: 'cancelled' | 'close' | 'error', listener: () => void): unknown;
-}
-
-interface Watcher {
-  readonly caller: Caller;
-  seen: Version;
-}
-
-/** Pushes each new table to the AllocSvrs that watch, at once. A push never extends a lease. */
-export class Watchers {
-  readonly #assignmentOf: (caller: Caller) => Assignment | undefined;
-  readonly #version: () => Version;
-  readonly #watchers = new Map<WatchStream, Watcher>();
-
-  constructor(parts: { readonly assignmentOf: (caller: Caller) => Assignment | undefined; readonly version: () => Version }) {
-    this.#assignmentOf = parts.assignmentOf;
-    this.#version = parts.version;
-  }
-
-  /** Throws RESOURCE_EXHAUSTED when too many watch. */
-  add(stream: WatchStream, caller: Caller, seen: Version): void {
-    if (this.#watchers.size >= WATCHERS_MAX) throw new SeqError('RESOURCE_EXHAUSTED', `${WATCHERS_MAX} AllocSvrs watch already`);
-    const forget = (): void => void this.#watchers.delete(stream);
-    stream.on('cancelled', forget);
-    stream.on('close', forget);
-    stream.on('error', forget);
-    const watcher = { caller, seen };
-    this.#watchers.set(stream, watcher);
-    this.#push(stream, watcher);
-  }
-
-  get count(): number {
-    return this.#watchers.size;
-  }
-
-  /** The applied state has a new version. */
-  push(): void {
-    for (const [stream, watcher] of this.#watchers) this.#push(stream, watcher);
-  }
-
-  /** Ends every stream: this node no longer leads, and its watchers should look for who does. */
-  close(): void {
-    for (const stream of this.#watchers.keys()) stream.end();
-    this.#watchers.clear();
-  }
-
-  #push(stream: WatchStream, watcher: Watcher): void {
-    const version = this.#version();
-    if (!isNewer(version, watcher.seen)) return;
-    if (stream.writableLength >= WAITING_TABLES_MAX) {
-      this.#watchers.delete(stream);
-      return stream.end();
-    }
-    watcher.seen = version;
-    stream.write({ assignment: this.#assignmentOf(watcher.caller) });
-  }
 }

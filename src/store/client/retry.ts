@@ -1,29 +1,87 @@
 import { assert, unreachable } from '../../base/assert.js';
-import type { Clock } from '../../base/clock.js';
+import { type Clock, sleep } from '../../base/clock.js';
 import { messageOf, optional, SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
+import { isDialable } from '../../model/address.js';
+import type { CallOptions, Channel } from '../../rpc/client/channel.js';
 
-/** What one caller grants one call, retries and waits included. */
+const BACKOFF_BASE_MS = 50;
+const BACKOFF_MAX_MS = 500;
+/** The longest timeout of an attempt, however slow the leader's disk is. */
+const ATTEMPT_TIMEOUT_MAX_MS = 2_000;
+/** A retry with less time than this would time out and only turn a definite failure into an indefinite one. */
+const RETRY_MIN_MS = 20;
+/** The pause before the cluster is probed for a leader again. */
+const DISCOVERY_PAUSE_MS = 200;
+
+/** Makes one attempt on a channel. */
+export type Send<Response> = (channel: Channel, options: CallOptions) => Promise<Response>;
+
+/** The limits of one call, including retries and pauses. */
 export interface StoreCall {
-  /** For the whole call, in ms; above 0. */
+  /** Must be above 0. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
 }
 
-const BACKOFF_BASE_MS = 50;
-const BACKOFF_MAX_MS = 500;
-/** An attempt never gets longer than this, in ms, however slow the leader's disk. */
-const ATTEMPT_TIMEOUT_MAX_MS = 2_000;
-/** A retry with less time than this, in ms, would be cut short and only turn "certainly not" into "unknown". */
-const RETRY_MIN_MS = 20;
+/** How a caller of `callLeader` locates the leader, and which of its failures are safe to retry. */
+export interface LeaderSearch {
+  /** The store to try next, or `undefined` if `discover` must find one. */
+  target(): string | undefined;
+  /** Probes the cluster. Resolves with `undefined` if there is no leader. */
+  discover?(): Promise<string | undefined>;
+  onReply?(address: string): void;
+  /** Updates the target after the request sent at `askedMs` failed. */
+  onError(address: string, error: SeqError, sentAtMs: number): void;
+  mayRetry(error: SeqError): boolean;
+  /** Replaces the budget's own error when time runs out. */
+  timeoutError?(): SeqError;
+}
 
 /**
- * Keeps the books of one call: the time left, the attempts made, and whether any of them may have been carried out.
- * Once one may have, no later refusal can say "certainly not" for the call as a whole.
+ * Sends a request until the leader replies, an error must not be retried, or the budget is spent. StoreClient and the
+ * command line's StoreFinder both call the leader through this loop.
+ */
+export async function callLeader<Response>(
+  search: LeaderSearch,
+  budget: CallBudget,
+  send: (address: string, timeoutMs: number) => Promise<Response>,
+): Promise<Response> {
+  const { clock, signal } = budget;
+  while (budget.attemptMs > 0 && !budget.signal?.aborted) {
+    const address = search.target() ?? (await search.discover?.());
+    const { attemptMs } = budget;
+    if (address !== undefined && attemptMs > 0) {
+      const sentAtMs = clock.nowMs();
+      try {
+        const response = await send(address, attemptMs);
+        search.onReply?.(address);
+        return response;
+      } catch (error) {
+        if (!(error instanceof SeqError)) throw error;
+        budget.failed(error);
+        search.onError(address, error, sentAtMs);
+        if (!search.mayRetry(error)) throw budget.refusal(error);
+      }
+    }
+    const pauseMs = search.target() === undefined ? budget.discoveryPauseMs() : budget.pauseMs();
+    if (pauseMs > 0) await sleep(clock, pauseMs, signal);
+  }
+  throw search.timeoutError?.() ?? budget.spent();
+}
+
+/** The leader's address from a NOT_LEADER error, or `undefined` if it names none that can be dialed. */
+export function leaderAddressIn({ code, redirect }: SeqError): string | undefined {
+  return code === 'NOT_LEADER' && redirect !== undefined && isDialable(redirect.address) ? redirect.address : undefined;
+}
+
+/**
+ * Tracks one call's remaining time, its attempts, and whether any may have taken effect. If one may have, no later
+ * error of the call is definite.
  */
 export class CallBudget {
+  readonly clock: Clock;
   readonly #what: string;
-  readonly #clock: Clock;
   readonly #random: Random;
   readonly #call: StoreCall;
   readonly #attemptTimeoutMs: number;
@@ -36,7 +94,7 @@ export class CallBudget {
   #mayHaveHappened = false;
   #last: SeqError | undefined;
 
-  /** `what`: the name of the call, for messages. */
+  /** `what` names the call in error messages. */
   constructor(options: {
     readonly what: string;
     readonly clock: Clock;
@@ -46,7 +104,7 @@ export class CallBudget {
     readonly triesPerRound: number;
   }) {
     this.#what = options.what;
-    this.#clock = options.clock;
+    this.clock = options.clock;
     this.#random = options.random;
     this.#call = options.call;
     this.#attemptTimeoutMs = options.attemptTimeoutMs;
@@ -55,13 +113,25 @@ export class CallBudget {
   }
 
   /**
-   * The deadline of the next attempt, in ms from now; 0 when the budget is spent. It doubles with each attempt that
-   * timed out: a leader whose disk takes longer than one attempt must still get to answer.
+   * The timeout of the next attempt, or 0 if the budget is spent. It doubles after each timeout, so that a leader with
+   * a slow disk can still reply.
    */
   get attemptMs(): number {
     if (this.#attempts > 0 && this.#leftMs < RETRY_MIN_MS) return 0;
-    const patienceMs = Math.min(ATTEMPT_TIMEOUT_MAX_MS, this.#attemptTimeoutMs * 2 ** Math.min(this.#timeouts, 10));
-    return Math.max(0, Math.min(patienceMs, this.#leftMs));
+    const timeoutMs = Math.min(ATTEMPT_TIMEOUT_MAX_MS, this.#attemptTimeoutMs * 2 ** Math.min(this.#timeouts, 10));
+    return Math.max(0, Math.min(timeoutMs, this.#leftMs));
+  }
+
+  get signal(): AbortSignal | undefined {
+    return this.#call.signal;
+  }
+
+  get lastError(): SeqError | undefined {
+    return this.#last;
+  }
+
+  get isRoundOver(): boolean {
+    return this.#attempts % this.#triesPerRound === 0;
   }
 
   failed(error: SeqError): void {
@@ -73,10 +143,13 @@ export class CallBudget {
 
   /** How long to pause before the next attempt, in ms: 0 within a round, backoff with jitter between rounds. */
   pauseMs(): number {
-    const adviceMs = this.#last?.retryAfterMs ?? 0;
-    const isRoundOver = this.#attempts % this.#triesPerRound === 0;
-    const backMs = isRoundOver ? backoffMs(this.#random, { attempt: this.#rounds++, baseMs: BACKOFF_BASE_MS, maxMs: BACKOFF_MAX_MS }) : 0;
-    return Math.max(0, Math.min(this.#leftMs, Math.max(adviceMs, backMs)));
+    return this.#boundedPauseMs(
+      this.isRoundOver ? backoffMs(this.#random, { attempt: this.#rounds++, baseMs: BACKOFF_BASE_MS, maxMs: BACKOFF_MAX_MS }) : 0,
+    );
+  }
+
+  discoveryPauseMs(): number {
+    return this.#boundedPauseMs(DISCOVERY_PAUSE_MS);
   }
 
   /** The error for the caller when `error` ends the call. */
@@ -84,7 +157,7 @@ export class CallBudget {
     return error.with({ definite: error.definite && !this.#mayHaveHappened, attempts: this.#attempts });
   }
 
-  /** The error for the caller when the budget or the caller's patience has ended. NOT_LEADER never leaves this file. */
+  /** The error for a call that ran out of time or was aborted. It is never NOT_LEADER. */
   spent(): SeqError {
     const { signal, timeoutMs } = this.#call;
     const definite = !this.#mayHaveHappened;
@@ -102,20 +175,25 @@ export class CallBudget {
     });
   }
 
+  /** Extends a pause to the last error's retry hint and limits it to the remaining time. */
+  #boundedPauseMs(pauseMs: number): number {
+    return Math.max(0, Math.min(this.#leftMs, Math.max(this.#last?.retryAfterMs ?? 0, pauseMs)));
+  }
+
   get #leftMs(): number {
-    return this.#deadlineMs - this.#clock.nowMs();
+    return this.#deadlineMs - this.clock.nowMs();
   }
 }
 
-/** May the same request succeed later or at another StoreSvr? */
-export function isWorthRetrying(error: SeqError): boolean {
+/** Whether the same request may succeed later or at another StoreSvr. */
+export function isRetryable(error: SeqError): boolean {
   switch (error.code) {
     case 'NOT_LEADER':
     case 'UNAVAILABLE':
     case 'TIMEOUT':
     case 'RESOURCE_EXHAUSTED':
       return true;
-    // A bare gRPC status or a closing server: another one may do better. Without an endpoint it is our own end.
+    // After a bare gRPC status or a closing server, another store may work. An error without an endpoint is local.
     case 'PROTOCOL':
     case 'CLOSED':
       return error.endpoint !== undefined;
@@ -133,9 +211,9 @@ export function isWorthRetrying(error: SeqError): boolean {
 }
 
 /**
- * Which StoreSvr to ask next: the leader when one is known, otherwise the endpoints in turn. Shared by all calls of one StoreClient, and their news comes in
- * any order, late most of all when machines are busy: what counts is whether a leader has answered since the question was asked. Times are of one monotonic
- * clock, in ms.
+ * Chooses the next StoreSvr to call: the leader if known, otherwise the endpoints round-robin. All calls of a
+ * StoreClient share it, and their results arrive in any order, especially under load. A result is therefore judged by
+ * whether a leader has replied since its request was sent. Times are from one monotonic clock.
  */
 export class LeaderFinder {
   /** Never empty. */
@@ -144,7 +222,7 @@ export class LeaderFinder {
   #leader: string | undefined;
   #lastConfirmed: string | undefined;
   /** When a leader last answered. */
-  #heardAtMs = Number.NEGATIVE_INFINITY;
+  #leaderRepliedAtMs = Number.NEGATIVE_INFINITY;
 
   /** `endpoints` holds at least one `host:port`; the search begins at index `start`. */
   constructor(options: { readonly endpoints: readonly string[]; readonly start: number }) {
@@ -159,7 +237,7 @@ export class LeaderFinder {
     return target;
   }
 
-  /** Where the stores are now, as a routing table says. At least one. */
+  /** Replaces the endpoints with a newer, non-empty list. */
   learn(endpoints: readonly string[]): void {
     const target = this.target;
     this.#endpoints = endpoints;
@@ -167,32 +245,32 @@ export class LeaderFinder {
     this.#next = at === -1 ? 0 : at;
   }
 
-  /** It answered as only a leader does. True when another one did so last. */
+  /** Records a reply that only a leader can give. Returns true if the leader has changed. */
   confirm(address: string, nowMs: number): boolean {
-    const isNews = this.#lastConfirmed !== address;
+    const hasChanged = this.#lastConfirmed !== address;
     this.#lastConfirmed = address;
     this.#leader = address;
-    this.#heardAtMs = nowMs;
-    return isNews;
+    this.#leaderRepliedAtMs = nowMs;
+    return hasChanged;
   }
 
-  /** `from`, asked at `askedMs`, does not lead and names `to`. */
-  redirect({ from, to, askedMs }: { readonly from: string; readonly to: string; readonly askedMs: number }): void {
+  /** Records that `from` redirected the request sent at `askedMs` to `to`. */
+  redirect({ from, to, sentAtMs }: { readonly from: string; readonly to: string; readonly sentAtMs: number }): void {
     if (from === this.target) this.fail(from);
-    else if (this.#heardAtMs >= askedMs) return;
+    else if (this.#leaderRepliedAtMs >= sentAtMs) return;
     this.#leader = to;
   }
 
-  /** It has not answered what it was asked at `askedMs`. A leader that answered others since is slow, and not gone. */
-  silent(address: string, askedMs: number): void {
-    if (this.#lastConfirmed !== address || this.#heardAtMs < askedMs) this.fail(address);
+  /** Records that the request sent at `askedMs` got no reply. A leader that has replied since is only slow. */
+  silent(address: string, sentAtMs: number): void {
+    if (this.#lastConfirmed !== address || this.#leaderRepliedAtMs < sentAtMs) this.fail(address);
   }
 
-  /** It does not lead, or cannot be reached. */
+  /** Records that the store is not the leader or is unreachable. */
   fail(address: string): void {
     if (address !== this.target) return;
     this.#leader = undefined;
-    // Were it the next in turn too, the search would stand still.
+    // Skip the failed store if it is also the next endpoint, or the search would stall.
     if (address === this.#endpoints[this.#next]) this.#next = (this.#next + 1) % this.#endpoints.length;
   }
 }

@@ -4,7 +4,7 @@ import type { Epoch, SectionId, Seq } from '../../model/ids.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { NO_SETS, type SetMap } from '../../model/sets.js';
-import type { IncomingRun, WindowRun } from '../../model/window.js';
+import type { IncomingRange, WindowRange } from '../../model/window.js';
 import {
   digestToWire,
   geometryFromWire,
@@ -17,45 +17,45 @@ import {
 } from '../../rpc/codec/model.js';
 import type * as wire from '../../rpc/gen/seqsvr/v1/store.js';
 import { errorFromDetail } from '../../rpc/status.js';
-import type { RaiseItem, ReleasedRun } from '../state/command.js';
+import type { RaiseItem, ReleasedRange } from '../state/command.js';
 
-/** What the set tells a newcomer. */
+/** The settings of the set that an AllocSvr receives when it registers. */
 export interface Registration {
   readonly clusterId: string;
   readonly geometry: Geometry;
-  /** How far one raise lifts maxSeq when nothing is known about the rate; at least 1. */
+  /** How much one raise adds to maxSeq while the rate is unknown; at least 1. */
   readonly raiseBy: bigint;
   readonly lease: LeaseTerms;
 }
 
-/** A table and what it means for one incarnation. */
+/** A routing table and one incarnation's part in it. */
 export interface Assignment {
   readonly table: RoutingTable;
   /** The windows of every section that the incarnation owns in this table, in section order. */
-  readonly windows: readonly WindowRun[];
-  /** Sections that planned moves are to bring to the incarnation, in section order. */
-  readonly incoming: readonly IncomingRun[];
+  readonly windows: readonly WindowRange[];
+  /** Sections with a planned move to the incarnation, in section order. */
+  readonly incoming: readonly IncomingRange[];
   readonly sets: SetMap;
 }
 
 export interface Renewal {
   readonly lease: LeaseTerms;
-  /** Undefined: the caller's table is as new as the leader's. */
+  /** `undefined` if the caller's routing table is up to date. */
   readonly assignment: Assignment | undefined;
 }
 
 export type RaiseOutcome =
-  | { readonly type: 'raised' /** As committed: at or above what was asked for. */; readonly maxSeq: Seq }
-  | { readonly type: 'refused'; readonly error: SeqError };
+  /** `maxSeq` is the committed value, at least the requested one. */
+  { readonly type: 'raised'; readonly maxSeq: Seq } | { readonly type: 'refused'; readonly error: SeqError };
 
-/** What a draining AllocSvr is told. */
+/** The reply to a drain request. */
 export interface Draining {
   readonly assignment: Assignment;
-  /** AllocSvrs that could take over; 0: whatever the caller has goes to nobody. */
+  /** The number of AllocSvrs that could take over. If 0, the caller's sections become unassigned. */
   readonly successorCount: number;
 }
 
-/** A section, and the epoch that the caller believes to own it in. */
+/** A section and the epoch in which the caller believes it owns it. */
 export interface OwnedSection {
   readonly section: SectionId;
   readonly epoch: Epoch;
@@ -88,8 +88,8 @@ export function assignmentFromWire(assignment: wire.Assignment | undefined): Ass
   const table = tableFromWire(assignment.routing);
   return {
     table,
-    windows: assignment.windows.map((run) => windowFromWire(run, table.geometry)),
-    incoming: assignment.incoming.map((run) => incomingFromWire(run, table.geometry)),
+    windows: assignment.windows.map((range) => windowFromWire(range, table.geometry)),
+    incoming: assignment.incoming.map((range) => incomingFromWire(range, table.geometry)),
     sets: assignment.sets === undefined ? NO_SETS : setMapFromWire(assignment.sets),
   };
 }
@@ -107,7 +107,7 @@ export function outcomesFromWire(response: wire.RaiseResponse, askedCount: numbe
   );
 }
 
-export function releasesToWire(releases: readonly ReleasedRun[]): wire.ReleasedRun[] {
+export function releasesToWire(releases: readonly ReleasedRange[]): wire.ReleasedRun[] {
   return releases.map(({ firstSection, sectionCount, epoch, trueMax, digest }) => ({
     firstSection,
     sectionCount,

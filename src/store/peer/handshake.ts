@@ -1,91 +1,98 @@
 import { SeqError } from '../../base/errors.js';
 import { isDialable } from '../../model/address.js';
 import type { NodeId } from '../../raft/types.js';
-import type { FarEnd } from '../../rpc/auth/authenticator.js';
+import type { PeerInfo } from '../../rpc/auth/authenticator.js';
 import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
 import { tooOld } from '../cluster-level.js';
 import type { RefusalReason } from '../events.js';
 import type { Identity } from '../storage/data-dir.js';
 
-/** The newest version of the peer protocol that this program speaks, and the oldest. */
+/** The newest and the oldest version of the peer protocol that this program supports. */
 const WIRE_VERSION = 2;
 const OLDEST_WIRE_VERSION = 2;
-/** Nodes outside of its configuration that a joining node takes; the next one is refused. More than a Raft group can use. */
-const STRANGERS_MAX = 64;
-/** Characters of a name or an address in a hello. */
+/** Maximum unconfigured peers that a joining node accepts. This is more than a Raft group can use. */
+const UNKNOWN_PEERS_MAX = 64;
+/** Maximum characters of a name or an address in a hello. */
 const TEXT_MAX = 256;
 const ID128 = /^[0-9a-f]{32}$/;
 
-/** Another member: of the committed table, or while there is none, of the configuration. */
+/** Another member, from the committed member table or, before there is one, from the configuration. */
 export interface PeerMember {
   readonly id: NodeId;
-  /** Undefined while nobody has said it. */
+  /** `undefined` while unknown. */
   readonly name?: string;
   /** `host:port` of its peer listener. */
   readonly peerAddress: string;
-  /** Its data directory; undefined while the cluster does not know it. */
+  /** The uuid of the member's data directory, or `undefined` while the cluster does not know it. */
   readonly nodeUuid: string | undefined;
 }
 
-export interface PeerAdmissionOptions {
+export interface HandshakeOptions {
   readonly identity: Identity;
-  /** What this node says about itself: its name in the configuration and its two addresses, as others dial them. */
+  /** This node's configured name and advertised addresses. */
   readonly self: { readonly name: string; readonly address: string; readonly peerAddress: string };
-  /** The other members as of now; this node itself may be among them. */
+  /** The current members, possibly including this node. */
   readonly peers: () => readonly PeerMember[];
-  /** The committed state says that this data directory was removed. */
+  /** Whether the committed state lists this data directory as removed. */
   readonly isRemoved: (nodeUuid: string) => boolean;
-  /** The newest level that this program knows. */
+  /** The highest cluster level that this program supports. */
   readonly knownLevel: number;
-  /** The committed level of the cluster, as applied here. */
+  /** The committed cluster level, as applied here. */
   readonly level: () => number;
-  /** This node knows no member table yet: it joins, and takes whoever of its cluster knows it by its own uuid. */
+  /**
+   * Whether this node is joining and has no member table yet. It then accepts any peer of its cluster that addresses it
+   * by its uuid.
+   */
   readonly isJoining: () => boolean;
 }
 
-/** What a peer says of itself. */
-export type Heard = Pick<Hello, 'nodeUuid' | 'name' | 'peerAddress' | 'address'> & {
-  /** The newest level that its program knows; 0: that is 0.1.0. */
+/** What a peer reports about itself in its hello. */
+export type PeerIdentity = Pick<Hello, 'nodeUuid' | 'name' | 'peerAddress' | 'address'> & {
+  /** The highest cluster level that the peer supports. It is 0 for release 0.1.0. */
   readonly knownLevel: number;
 };
 
-export type Verdict =
+export type PeerDecision =
   | { readonly type: 'accepted' }
-  /** The cluster has removed the speaker, and it is told so. */
+  /** The cluster has removed the sender, which must be notified. */
   | { readonly type: 'removed' }
   | { readonly type: 'refused'; readonly reason: RefusalReason; readonly error: SeqError };
 
-/** Who is believed to be a peer: cluster, node, data directory and wire version must be right. */
-export class PeerAdmission {
-  readonly #options: PeerAdmissionOptions;
-  /** Who was believed, by node id: data directories that the table may not name yet, and where they are. */
-  readonly #heard = new Map<NodeId, Heard>();
+/** Builds and validates hellos. A peer's cluster, node id, data directory and wire version must match. */
+export class Handshake {
+  readonly #options: HandshakeOptions;
+  /** Accepted peers by node id. The member table may not list their directories and addresses yet. */
+  readonly #identities = new Map<NodeId, PeerIdentity>();
 
-  constructor(options: PeerAdmissionOptions) {
+  constructor(options: HandshakeOptions) {
     this.#options = options;
   }
 
-  /** What this node says first. */
-  hello(to: NodeId, lane: Lane): Hello {
+  /** Builds the first frame that this node sends on a stream. */
+  hello(to: NodeId, streamType: Lane): Hello {
     const { identity, self, knownLevel } = this.#options;
     const { clusterId, nodeId, nodeUuid } = identity;
     const versions = { wireVersion: WIRE_VERSION, oldestWireVersion: OLDEST_WIRE_VERSION };
-    return { clusterId, nodeId, nodeUuid, toNodeId: to, toNodeUuid: this.uuidOf(to) ?? '', ...versions, lane, ...self, knownLevel };
+    return { clusterId, nodeId, nodeUuid, toNodeId: to, toNodeUuid: this.uuidOf(to) ?? '', ...versions, lane: streamType, ...self, knownLevel };
   }
 
-  /** What a removed node is told. */
+  /** Builds the notice for a removed node. */
   removed(removedUuid: string): Removed {
     const { clusterId, nodeId, nodeUuid } = this.#options.identity;
     return { clusterId, nodeId, nodeUuid, removedUuid };
   }
 
   /**
-   * Changes nothing, so it may be asked again about a stream that is open. `expected`: the node that was dialed. `farEnd`: whose certificate the
-   * speaker showed; undefined where none is asked for, and of who was dialed, whom its host stands for.
+   * Has no side effects, so open streams can be validated again. `expected` is the node that was dialed. The
+   * certificate identity is `undefined` if no certificates are required, and on outbound streams, where TLS verifies
+   * the host.
    */
-  judge(hello: Hello, { expected, farEnd }: { readonly expected?: NodeId; readonly farEnd?: FarEnd | undefined } = {}): Verdict {
+  validateHello(
+    hello: Hello,
+    { expected, farEnd: peerInfo }: { readonly expected?: NodeId; readonly farEnd?: PeerInfo | undefined } = {},
+  ): PeerDecision {
     const { identity, isRemoved, level } = this.#options;
-    if (!isWellFormed(hello)) return refused('badFrame', 'PROTOCOL', 'a hello that breaks the rules of its fields');
+    if (!isWellFormed(hello)) return refused('badFrame', 'PROTOCOL', 'the hello has invalid fields');
     const { wireVersion, oldestWireVersion, clusterId, nodeId, nodeUuid, toNodeId, toNodeUuid, name, knownLevel = 0 } = hello;
     if (wireVersion < OLDEST_WIRE_VERSION || oldestWireVersion > WIRE_VERSION) {
       const [theirs, ours] = [`${oldestWireVersion} to ${wireVersion}`, `${OLDEST_WIRE_VERSION} to ${WIRE_VERSION}`];
@@ -95,56 +102,62 @@ export class PeerAdmission {
     if (toNodeId !== identity.nodeId) return denied('otherNode', `this is node ${identity.nodeId}, the peer looks for node ${toNodeId}`);
     if (toNodeUuid !== '' && toNodeUuid !== identity.nodeUuid)
       return denied('otherNode', `this is data directory ${identity.nodeUuid}, the peer looks for ${toNodeUuid}`);
-    const impostor = farEnd && this.#judgeName(hello, farEnd);
+    const impostor = peerInfo && this.#validateName(hello, peerInfo);
     if (impostor !== undefined) return impostor;
     if (isRemoved(nodeUuid)) return { type: 'removed' };
     if (knownLevel < level()) return denied('oldProgram', tooOld(name, knownLevel, level()));
-    return this.#judgeMember(nodeId, nodeUuid, { expected, namesThisDirectory: toNodeUuid === identity.nodeUuid });
+    return this.#validateMember(nodeId, nodeUuid, { expected, namesThisDirectory: toNodeUuid === identity.nodeUuid });
   }
 
-  /** An accepted peer: from now on its id is its data directory's. */
-  welcome({ nodeId, nodeUuid, name, peerAddress, address, knownLevel = 0 }: Hello): void {
-    this.#heard.set(nodeId, { nodeUuid, name, peerAddress, address, knownLevel });
+  /** Records an accepted peer, which binds its node id to its data directory. */
+  accept({ nodeId, nodeUuid, name, peerAddress, address, knownLevel = 0 }: Hello): void {
+    this.#identities.set(nodeId, { nodeUuid, name, peerAddress, address, knownLevel });
   }
 
-  heardOf(id: NodeId): Heard | undefined {
-    return this.#heard.get(id);
+  identityOf(id: NodeId): PeerIdentity | undefined {
+    return this.#identities.get(id);
   }
 
-  /** A peer that was dialed says that the cluster removed this node. Throws PROTOCOL unless it may say so and means this directory. */
+  /** Validates a removal notice. Throws PROTOCOL unless it comes from the dialed peer and names this data directory. */
   checkRemoved({ clusterId, nodeId, nodeUuid, removedUuid }: Removed, expected: NodeId): void {
     const { identity } = this.#options;
     const known = this.uuidOf(expected);
     const isPeer = clusterId === identity.clusterId && nodeId === expected && (known === undefined || known === nodeUuid);
     if (!isPeer || removedUuid !== identity.nodeUuid)
-      throw new SeqError('PROTOCOL', `node ${nodeId} of cluster ${clusterId} says that ${removedUuid} was removed, and may not say so here`);
+      throw new SeqError(
+        'PROTOCOL',
+        `node ${nodeId} of cluster ${clusterId} says that ${removedUuid} was removed, but it is not the dialed peer or names another directory`,
+      );
   }
 
-  /** The data directory of a peer: what the table says, or else what it said itself. */
+  /** The uuid of a peer's data directory, from the member table or else from its hello. */
   uuidOf(id: NodeId): string | undefined {
-    return this.#find(id)?.nodeUuid ?? this.#heard.get(id)?.nodeUuid;
+    return this.#find(id)?.nodeUuid ?? this.#identities.get(id)?.nodeUuid;
   }
 
-  /** Whom to dial, and where. A joining node answers those that dialed it where they say they are, whatever its file says. */
+  /** The peers to dial. A joining node dials back at the address in each hello, whatever its config file lists. */
   targets(): ReadonlyMap<NodeId, PeerMember> {
     const { identity, peers, isJoining } = this.#options;
     const targets = new Map(peers().map((peer) => [peer.id, peer]));
     if (isJoining()) {
-      for (const [id, heard] of this.#heard)
-        if (isDialable(heard.peerAddress)) targets.set(id, { id, name: heard.name, nodeUuid: heard.nodeUuid, peerAddress: heard.peerAddress });
+      for (const [id, peer] of this.#identities)
+        if (isDialable(peer.peerAddress)) targets.set(id, { id, name: peer.name, nodeUuid: peer.nodeUuid, peerAddress: peer.peerAddress });
     }
     targets.delete(identity.nodeId);
     return targets;
   }
 
-  /** Forgets those who are no longer members. */
+  /** Forgets peers that are no longer members. */
   refresh(): void {
     if (this.#options.isJoining()) return;
-    for (const id of this.#heard.keys()) if (this.#find(id) === undefined) this.#heard.delete(id);
+    for (const id of this.#identities.keys()) if (this.#find(id) === undefined) this.#identities.delete(id);
   }
 
-  /** A store speaks under the name that its certificate has, and for the node that has this name: a stolen certificate is worth no more than its store. */
-  #judgeName({ nodeId, name }: Hello, { principal }: FarEnd): Verdict | undefined {
+  /**
+   * The names in the certificate, the hello and the member table must agree, so a stolen certificate can impersonate
+   * only its own store.
+   */
+  #validateName({ nodeId, name }: Hello, { principal }: PeerInfo): PeerDecision | undefined {
     const known = this.#find(nodeId)?.name ?? name;
     if (principal?.name === name && known === name) return undefined;
     return denied(
@@ -153,14 +166,18 @@ export class PeerAdmission {
     );
   }
 
-  #judgeMember(nodeId: NodeId, nodeUuid: string, how: { readonly expected: NodeId | undefined; readonly namesThisDirectory: boolean }): Verdict {
+  #validateMember(
+    nodeId: NodeId,
+    nodeUuid: string,
+    how: { readonly expected: NodeId | undefined; readonly namesThisDirectory: boolean },
+  ): PeerDecision {
     const { identity, isJoining } = this.#options;
     const expected = how.expected ?? nodeId;
     if (nodeId !== expected || nodeId === identity.nodeId) return denied('unknownMember', `node ${nodeId} is not the member that was expected`);
     if (this.#find(nodeId) === undefined) {
       if (!isJoining() || !how.namesThisDirectory) return denied('unknownMember', `node ${nodeId} is no member`);
-      if (!this.#heard.has(nodeId) && this.#heard.size >= STRANGERS_MAX)
-        return refused('tooMany', 'RESOURCE_EXHAUSTED', `this node joins and knows ${STRANGERS_MAX} others already`);
+      if (!this.#identities.has(nodeId) && this.#identities.size >= UNKNOWN_PEERS_MAX)
+        return refused('tooMany', 'RESOURCE_EXHAUSTED', `this node is joining and knows ${UNKNOWN_PEERS_MAX} others already`);
     }
     const known = this.uuidOf(nodeId);
     if (known === undefined || known === nodeUuid) return { type: 'accepted' };
@@ -176,7 +193,7 @@ export class PeerAdmission {
 }
 
 function isWellFormed(hello: Hello): boolean {
-  const { clusterId, nodeId, nodeUuid, toNodeId, toNodeUuid, lane, wireVersion, oldestWireVersion } = hello;
+  const { clusterId, nodeId, nodeUuid, toNodeId, toNodeUuid, lane: streamType, wireVersion, oldestWireVersion } = hello;
   const texts = [hello.name, hello.address, hello.peerAddress];
   return (
     ID128.test(clusterId) &&
@@ -185,15 +202,15 @@ function isWellFormed(hello: Hello): boolean {
     nodeId !== 0 &&
     toNodeId !== 0 &&
     oldestWireVersion <= wireVersion &&
-    (lane === Lane.LANE_CONTROL || lane === Lane.LANE_APPEND || lane === Lane.LANE_SNAPSHOT) &&
+    (streamType === Lane.LANE_CONTROL || streamType === Lane.LANE_APPEND || streamType === Lane.LANE_SNAPSHOT) &&
     texts.every((text) => text.length <= TEXT_MAX)
   );
 }
 
-function denied(reason: RefusalReason, why: string): Verdict {
+function denied(reason: RefusalReason, why: string): PeerDecision {
   return refused(reason, 'PERMISSION_DENIED', why);
 }
 
-function refused(reason: RefusalReason, code: 'PERMISSION_DENIED' | 'PROTOCOL' | 'RESOURCE_EXHAUSTED', why: string): Verdict {
+function refused(reason: RefusalReason, code: 'PERMISSION_DENIED' | 'PROTOCOL' | 'RESOURCE_EXHAUSTED', why: string): PeerDecision {
   return { type: 'refused', reason, error: new SeqError(code, why) };
 }

@@ -5,39 +5,45 @@ import { backoffMs, type Random } from '../../base/random.js';
 import { type NodeId, totalSize } from '../../raft/types.js';
 import type { Channel } from '../../rpc/client/channel.js';
 import { deliverRequest, deliverResponse, type FrameCodec, peerMethods } from '../../rpc/codec/peer.js';
-import { type FramedMessage, sealMessages } from '../../rpc/codec/raft.js';
+import { type FramedMessage, encodeDeliverFrame } from '../../rpc/codec/raft.js';
 import type { DeliverRequest, Hello, Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import { grpcWire, type Wire } from '../../rpc/transport.js';
+import { grpcTransport, type Transport } from '../../rpc/transport.js';
 import type { DropReason, StoreEvent } from '../events.js';
-import type { PeerNotices } from './stats.js';
+import type { PeerStats } from './stats.js';
 
 export const REDIAL = { baseMs: 50, maxMs: 500 };
-/** Messages of one turn share a frame up to so many bytes of entries: a large frame delays what comes behind it. */
+/** Messages of one turn share a frame up to this size. A larger frame would delay the ones behind it. */
 const SHARED_FRAME_BYTES_MAX = 2 * 1024 * 1024;
-/** A message of more bytes than this is dropped and reported. The core cuts appends far below; one entry alone may reach 4 MiB, what a client may send. */
+/**
+ * Larger messages are dropped and reported. Raft splits appends far below this, but one entry may reach 4 MiB, the
+ * limit of a client request.
+ */
 export const FRAME_BYTES_MAX = 8 * 1024 * 1024;
-/** What a message weighs besides its entries, in bytes; generous. */
+/** A generous estimate of a message's size without its entries. */
 const MESSAGE_BYTES = 64;
-/** Frames that wait in one lane until the network takes them; what comes then is dropped, and Raft sends it again when it matters. */
+/** Maximum frames queued in one stream. Further messages are dropped, and Raft resends them if needed. */
 const WAITING_FRAMES_MAX = 256;
-/** Bytes that wait in one lane, after which the same is done. Twice what Raft lets be under way to one follower. */
+/** Maximum bytes queued in one stream before messages are dropped. This is twice Raft's in-flight limit per follower. */
 const WAITING_BYTES_MAX = 32 * 1024 * 1024;
-/** Messages of one turn; the core's own limits keep it far below. What comes then is dropped. */
+/** Maximum messages per turn; more are dropped. Raft's own limits keep the number far lower. */
 const TURN_MESSAGES_MAX = 4_096;
 
-export interface PeerLinkOptions {
+/** How long a peer may take to send its hello. The connection is then closed and dialed again. */
+export const HELLO_TIMEOUT_MS = 1_000;
+
+export interface OutboundStreamOptions {
   readonly peerId: NodeId;
   readonly address: string;
-  /** What this node says first, made anew for each attempt. */
+  /** Builds this node's hello for each connection attempt. */
   readonly hello: () => Hello;
-  /** Believes or refuses the other side: throws a SeqError that ends the attempt. */
+  /** Validates the peer's hello. Throws a SeqError to end the attempt. */
   readonly onHello: (hello: Hello) => void;
   readonly onRemoved: (removed: Removed) => void;
-  /** Messages were lost, or may have been: once until one gets through again. Never called from within `send`. */
+  /** Called when messages may have been lost, and not again until one is sent. Never called from within `send`. */
   readonly onLost: () => void;
-  readonly notices: PeerNotices;
+  readonly stats: PeerStats;
   readonly clock: Clock;
-  readonly wire?: Wire | undefined;
+  readonly wire?: Transport | undefined;
   readonly random: Random;
   readonly observe: Observer<StoreEvent>;
 }
@@ -47,28 +53,27 @@ interface Frame {
   bytes: number;
 }
 
-/** One lane to one peer: dials it, says hello, and carries messages one way; dials again for ever until closed. */
-export class PeerLink {
-  readonly #options: PeerLinkOptions;
-  readonly #lane: Hello['lane'];
+/** A one-way message stream to a peer. It dials, exchanges hellos, and reconnects until it is closed. */
+export class OutboundStream {
+  readonly #options: OutboundStreamOptions;
+  readonly #streamType: Hello['lane'];
   #call: PeerCall<never> | undefined;
-  /** The data directory at the other end of the call. */
   #peerUuid: string | undefined;
   #isClosed = false;
   #attempt = 0;
   #batch: FramedMessage[] = [];
-  /** Messages of this turn beyond its limit. */
+  /** Messages of this turn above TURN_MESSAGES_MAX. */
   #surplusCount = 0;
   #isFlushDue = false;
   #waitingFrames = 0;
   #waitingBytes = 0;
-  /** Reported as lost, and nothing got through since. */
+  /** A loss was reported, and nothing has been sent since. */
   #isLost = false;
   #cancelTimer: () => void = () => undefined;
 
-  constructor(options: PeerLinkOptions) {
+  constructor(options: OutboundStreamOptions) {
     this.#options = options;
-    this.#lane = options.hello().lane;
+    this.#streamType = options.hello().lane;
     this.#dial();
   }
 
@@ -76,17 +81,17 @@ export class PeerLink {
     return this.#call?.isUp === true;
   }
 
-  /** Bytes that the network has not taken yet. */
+  /** Bytes that have not been written to the network yet. */
   get waitingBytes(): number {
     return this.#waitingBytes;
   }
 
-  /** The data directory that the other end said hello with; undefined while the link is down. */
+  /** The directory uuid from the peer's hello, or `undefined` while the stream is down. */
   get peerUuid(): string | undefined {
     return this.isUp ? this.#peerUuid : undefined;
   }
 
-  /** Never waits: messages of one turn travel in one frame, and what cannot travel is dropped and reported. */
+  /** Never blocks. Messages of one turn share a frame; any that cannot be sent are dropped and reported. */
   send(message: FramedMessage): void {
     if (this.#isClosed) return;
     if (this.#batch.length < TURN_MESSAGES_MAX) this.#batch.push(message);
@@ -96,9 +101,9 @@ export class PeerLink {
     queueMicrotask(() => this.#flush());
   }
 
-  /** A frame that nobody misses: sent when the link is up and has room. */
+  /** Sends a best-effort frame if the stream is up and not full. */
   sendFrame(frame: NonNullable<DeliverRequest['frame']>): void {
-    if (this.#obstacle(0) === undefined) this.#write(deliverRequest.seal({ frame }));
+    if (this.#dropReason(0) === undefined) this.#write(deliverRequest.encode({ frame }));
   }
 
   close(): void {
@@ -115,18 +120,18 @@ export class PeerLink {
     this.#surplusCount = 0;
     if (this.#isClosed) return;
     for (const { messages, bytes } of frames) {
-      const obstacle = this.#obstacle(bytes);
-      if (obstacle !== undefined) {
-        this.#drop(messages.length, obstacle);
+      const dropReason = this.#dropReason(bytes);
+      if (dropReason !== undefined) {
+        this.#drop(messages.length, dropReason);
         continue;
       }
-      this.#write(sealMessages(messages));
+      this.#write(encodeDeliverFrame(messages));
       this.#isLost = false;
     }
     if (surplusCount > 0) this.#drop(surplusCount, 'full');
   }
 
-  #obstacle(bytes: number): DropReason | undefined {
+  #dropReason(bytes: number): DropReason | undefined {
     if (!this.isUp) return 'down';
     if (bytes > FRAME_BYTES_MAX) return 'tooLarge';
     return this.#waitingFrames >= WAITING_FRAMES_MAX || this.#waitingBytes >= WAITING_BYTES_MAX ? 'full' : undefined;
@@ -144,9 +149,9 @@ export class PeerLink {
   }
 
   #drop(messageCount: number, why: DropReason): void {
-    const { peerId, notices, observe } = this.#options;
-    if (why === 'full' && !this.#isLost) observe({ type: 'peerSlow', peerId, lane: this.#lane });
-    notices.dropped(peerId, this.#lane, why, messageCount);
+    const { peerId, stats, observe } = this.#options;
+    if (why === 'full' && !this.#isLost) observe({ type: 'peerSlow', peerId, lane: this.#streamType });
+    stats.dropped(peerId, this.#streamType, why, messageCount);
     this.#lost();
   }
 
@@ -164,7 +169,7 @@ export class PeerLink {
     this.#call = new PeerCall<never>({
       address,
       method: 'deliver',
-      hello: deliverRequest.seal({ frame: { $case: 'hello', value: hello() } }),
+      hello: deliverRequest.encode({ frame: { $case: 'hello', value: hello() } }),
       answers: deliverResponse,
       onHello: (answered) => this.#onHello(answered),
       onRemoved,
@@ -180,7 +185,7 @@ export class PeerLink {
     onHello(hello);
     this.#peerUuid = hello.nodeUuid;
     this.#attempt = 0;
-    observe({ type: 'peerUp', peerId, lane: this.#lane });
+    observe({ type: 'peerUp', peerId, lane: this.#streamType });
   }
 
   #onDown({ message }: SeqError): void {
@@ -189,19 +194,19 @@ export class PeerLink {
     this.#call = undefined;
     this.#peerUuid = undefined;
     if (this.#isClosed) return;
-    // Told when it was up, or at the first failure: not once for each of a thousand attempts.
-    if (wasUp || this.#attempt === 0) observe({ type: 'peerDown', peerId, lane: this.#lane, why: message });
+    // Report a lost connection or the first failure, not every retry.
+    if (wasUp || this.#attempt === 0) observe({ type: 'peerDown', peerId, lane: this.#streamType, why: message });
     this.#cancelTimer = clock.after(REDIAL.baseMs + backoffMs(random, { attempt: this.#attempt++, ...REDIAL }), () => this.#dial());
-    // What was under way is lost or not, and nobody knows.
+    // Messages in flight may have been lost.
     if (wasUp) this.#lost();
   }
 }
 
-/** Cuts the messages of one turn into frames that the other side takes, in order. */
+/** Splits the messages of one turn, in order, into frames within the size limit. */
 function framesOf(messages: readonly FramedMessage[]): readonly Frame[] {
   const frames: Frame[] = [];
   for (const message of messages) {
-    const bytes = weightOf(message);
+    const bytes = estimateBytes(message);
     const last = frames.at(-1);
     if (last === undefined || last.bytes + bytes > SHARED_FRAME_BYTES_MAX) frames.push({ messages: [message], bytes });
     else {
@@ -212,43 +217,42 @@ function framesOf(messages: readonly FramedMessage[]): readonly Frame[] {
   return frames;
 }
 
-function weightOf(message: FramedMessage): number {
+function estimateBytes(message: FramedMessage): number {
   if (message.type === 'append') return MESSAGE_BYTES + totalSize(message.entries);
   if (message.type === 'propose') return message.entries.reduce((sum, { data }) => sum + MESSAGE_BYTES + data.length, MESSAGE_BYTES);
   return MESSAGE_BYTES;
 }
 
-/** How long a peer may take to say hello, in ms; after it the connection is dropped and made anew. */
-export const HELLO_TIMEOUT_MS = 1_000;
-
-/** What both methods of the PeerService answer. */
+/** A reply frame of either PeerService method. */
 export interface Answer<Body> {
-  readonly answer?: Greeting | Body | undefined;
+  readonly answer?: HandshakeReply | Body | undefined;
 }
-type Greeting = { readonly $case: 'hello'; readonly value: Hello } | { readonly $case: 'removed'; readonly value: Removed };
+
+/** The first reply on a stream. */
+export type HandshakeReply = { readonly $case: 'hello'; readonly value: Hello } | { readonly $case: 'removed'; readonly value: Removed };
 
 export interface PeerCallOptions<Body> {
   readonly address: string;
   readonly method: keyof typeof peerMethods;
-  /** The hello, sealed. */
+  /** The encoded hello, with its checksum. */
   readonly hello: Buffer;
-  readonly answers: Pick<FrameCodec<Answer<Body>>, 'open'>;
-  /** The other side's hello. Throws a SeqError when it is not who it should be; that ends the call. */
+  readonly answers: Pick<FrameCodec<Answer<Body>>, 'verifyAndDecode'>;
+  /** Validates the peer's hello. Throws a SeqError to end the call. */
   readonly onHello: (hello: Hello) => void;
-  /** This node was removed, says the other side. Throws a SeqError when it may not say so. */
+  /** Handles a notice that this node was removed. Throws a SeqError if the notice is invalid. */
   readonly onRemoved: (removed: Removed) => void;
-  /** What comes after the hello. Throws a SeqError to end the call. */
+  /** Handles a frame after the hello. Throws a SeqError to end the call. */
   readonly onAnswer: (body: Body) => void;
-  /** Once, when the call is over by itself; not after `end`. */
+  /** Called once when the call fails or the peer closes it, but not after `end`. */
   readonly onDown: (error: SeqError) => void;
   readonly clock: Clock;
-  readonly wire?: Wire | undefined;
+  readonly wire?: Transport | undefined;
 }
 
 /**
- * One attempt to talk to a peer: a connection of its own, a hello each way, then frames. A connection for each attempt
- * and lane, because one that was accepted by a paused process would never come to life (grpc-node #2785), and because
- * a large frame fills the pipe for everything else in it.
+ * One connection attempt to a peer: a hello each way, then frames. Each attempt and stream type has its own connection,
+ * because one accepted by a paused process never recovers (grpc-node #2785), and because a large frame delays
+ * everything else on its connection.
  */
 export class PeerCall<Body> {
   readonly #options: PeerCallOptions<Body>;
@@ -256,70 +260,70 @@ export class PeerCall<Body> {
   readonly #stream: ReturnType<typeof openStream>;
   readonly #cancelTimer: () => void;
   #isUp = false;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(options: PeerCallOptions<Body>) {
     this.#options = options;
-    this.#channel = (options.wire ?? grpcWire).channel(options);
+    this.#channel = (options.wire ?? grpcTransport).channel(options);
     const stream = openStream(this.#channel, options.method);
     this.#stream = stream;
     stream.on('data', (bytes: Buffer) => this.#onData(bytes));
     stream.on('error', (error) => this.#down(this.#channel.errorOf(error as Parameters<Channel['errorOf']>[0])));
     stream.on('end', () => this.#down(new SeqError('UNAVAILABLE', 'closed by the peer')));
     this.#cancelTimer = options.clock.after(HELLO_TIMEOUT_MS, () => {
-      // It accepted the connection and says nothing: a paused process, or half of a connection.
+      // The peer is paused, or the connection is half open.
       this.#down(new SeqError('UNAVAILABLE', `said nothing for ${HELLO_TIMEOUT_MS} ms`));
     });
     stream.write(options.hello);
   }
 
-  /** The other side's hello has come and was believed. */
+  /** Whether the peer's hello has been received and accepted. */
   get isUp(): boolean {
-    return this.#isUp && !this.#isOver;
+    return this.#isUp && !this.#isClosed;
   }
 
-  /** `onTaken`: the network has it; never called when the call ends before. */
-  write(frame: Buffer, onTaken?: () => void): void {
-    if (this.#isOver) return;
+  /** Calls back once the frame is written to the network, or never if the call ends first. */
+  write(frame: Buffer, onWritten?: () => void): void {
+    if (this.#isClosed) return;
     this.#stream.write(frame, (error?: Error | null) => {
-      if (error === undefined || error === null) onTaken?.();
+      if (error === undefined || error === null) onWritten?.();
     });
   }
 
   end(): void {
-    this.#isOver = true;
+    this.#isClosed = true;
     this.#cancelTimer();
     this.#stream.cancel();
     this.#channel.close();
   }
 
   #onData(bytes: Buffer): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     try {
-      const { answer } = this.#options.answers.open(bytes);
-      if (answer === undefined) throw new SeqError('PROTOCOL', 'it answered with nothing that this version knows');
-      if (isGreeting(answer)) this.#onGreeting(answer);
+      const { answer } = this.#options.answers.verifyAndDecode(bytes);
+      if (answer === undefined) throw new SeqError('PROTOCOL', 'the peer sent a reply that this version does not know');
+      if (isHandshakeReply(answer)) this.#onHandshakeReply(answer);
       else if (this.#isUp) this.#options.onAnswer(answer);
-      else throw new SeqError('PROTOCOL', 'it answered without a hello');
+      else throw new SeqError('PROTOCOL', 'the peer replied without a hello');
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       this.#down(error);
     }
   }
 
-  #onGreeting(greeting: Greeting): void {
-    if (greeting.$case === 'removed') {
-      this.#options.onRemoved(greeting.value);
+  #onHandshakeReply(reply: HandshakeReply): void {
+    if (reply.$case === 'removed') {
+      this.#options.onRemoved(reply.value);
       return;
     }
-    if (this.#isUp) throw new SeqError('PROTOCOL', 'it said hello twice');
+    if (this.#isUp) throw new SeqError('PROTOCOL', 'the peer sent a second hello');
     this.#cancelTimer();
     this.#isUp = true;
-    this.#options.onHello(greeting.value);
+    this.#options.onHello(reply.value);
   }
 
   #down(error: SeqError): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.end();
     this.#options.onDown(error);
   }
@@ -329,7 +333,7 @@ function openStream(channel: Channel, method: keyof typeof peerMethods) {
   return channel.duplexStream<Buffer, Buffer>(peerMethods[method]);
 }
 
-function isGreeting(answer: unknown): answer is Greeting {
+function isHandshakeReply(answer: unknown): answer is HandshakeReply {
   const { $case } = answer as { readonly $case?: string };
   return $case === 'hello' || $case === 'removed';
 }

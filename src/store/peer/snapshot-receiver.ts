@@ -9,32 +9,32 @@ import type { Offer } from '../../rpc/codec/peer.js';
 import type { SnapshotChunk } from '../../rpc/gen/seqsvr/v1/raft.js';
 import type { StoreEvent } from '../events.js';
 
-/** A chunk has at most so many bytes; a longer one is refused. */
+/** Larger chunks are rejected. */
 export const CHUNK_BYTES_MAX = 256 * 1024;
-/** A snapshot has at most so many bytes, and so have all that come in at once; a larger one is refused. */
+/** The size limit for one snapshot, and for all incoming snapshots together. Offers above it are rejected. */
 export const SNAPSHOT_BYTES_MAX = 512 * 1024 * 1024;
-/** Without a chunk for so long, in ms, what has come is forgotten. Longer than a sender goes on trying. */
+/** A partial snapshot is discarded after this long without a chunk. Senders stop retrying sooner. */
 const IDLE_MAX_MS = 60_000;
 
 export interface Progress {
   readonly receivedBytes: number;
-  /** It was handed over. */
+  /** The snapshot was passed to Raft. */
   readonly isComplete: boolean;
 }
 
-export interface SnapshotIntakeOptions {
-  /** This node. */
+export interface SnapshotReceiverOptions {
+  /** This node's id. */
   readonly nodeId: NodeId;
-  /** Takes a snapshot that is whole and what was offered. */
+  /** Receives a snapshot that is complete and matches its offer. */
   readonly receive: (message: MessageOf<'snapshot'>) => void;
-  /** Most bytes at once. Default SNAPSHOT_BYTES_MAX. */
+  /** Maximum bytes buffered at once. Defaults to SNAPSHOT_BYTES_MAX. */
   readonly bytesMax?: number;
   readonly clock: Clock;
   readonly observe: Observer<StoreEvent>;
 }
 
-interface Arrival {
-  /** Of the newest stream: the term of the leader may have grown since the first. */
+interface PartialSnapshot {
+  /** The latest stream's offer. The leader's term may have increased since the first. */
   offer: Offer;
   readonly bytes: Buffer;
   readonly hash: Hash;
@@ -43,76 +43,76 @@ interface Arrival {
 }
 
 /**
- * Puts snapshots together from their chunks, in memory, at most one for each sender. A stream that breaks leaves what
- * has come, and the next stream with the same snapshot goes on there. Nothing of it reaches Raft before all of it is
- * here and is what was offered; whatever is wrong throws PROTOCOL, and the caller drops what has come.
+ * Assembles snapshots from chunks in memory, at most one per sender. If a stream breaks, the next one with the same
+ * snapshot resumes it. Raft receives a snapshot only when it is complete and verified. Invalid input throws PROTOCOL,
+ * and the caller then drops the partial snapshot.
  */
-export class SnapshotIntake {
-  readonly #options: SnapshotIntakeOptions;
-  readonly #arrivals = new Map<NodeId, Arrival>();
-  /** The last transfer of each sender that was handed over. */
+export class SnapshotReceiver {
+  readonly #options: SnapshotReceiverOptions;
+  readonly #partials = new Map<NodeId, PartialSnapshot>();
+  /** The id of each sender's last completed transfer. */
   readonly #completed = new Map<NodeId, string>();
 
-  constructor(options: SnapshotIntakeOptions) {
+  constructor(options: SnapshotReceiverOptions) {
     this.#options = options;
   }
 
-  /** A stream begins: where to go on. Throws RESOURCE_EXHAUSTED when there is no room for the snapshot. */
+  /** Starts or resumes a transfer and returns its progress. Throws RESOURCE_EXHAUSTED if the snapshot does not fit. */
   open(from: NodeId, offer: Offer): Progress {
     if (this.#completed.get(from) === offer.transferId) return { receivedBytes: offer.totalBytes, isComplete: true };
-    const found = this.#arrivals.get(from);
+    const found = this.#partials.get(from);
     if (found !== undefined && isSameSnapshot(found.offer, offer)) {
       found.offer = offer;
-      return this.#advance(from, found);
+      return this.#checkProgress(from, found);
     }
     this.drop(from);
     this.#makeRoom(offer);
     const bytes = Buffer.allocUnsafeSlow(offer.totalBytes);
-    const arrival: Arrival = { offer, bytes, hash: createHash('sha256'), receivedBytes: 0, cancelIdle: () => undefined };
-    this.#arrivals.set(from, arrival);
-    return this.#advance(from, arrival);
+    const partial: PartialSnapshot = { offer, bytes, hash: createHash('sha256'), receivedBytes: 0, cancelIdle: () => undefined };
+    this.#partials.set(from, partial);
+    return this.#checkProgress(from, partial);
   }
 
   /** Throws PROTOCOL unless the chunk is exactly the next one. */
   take(from: NodeId, { offsetBytes, data }: SnapshotChunk): Progress {
-    const arrival = this.#arrivals.get(from);
-    if (arrival === undefined) throw new SeqError('UNAVAILABLE', 'what has come of this snapshot was forgotten');
+    const partial = this.#partials.get(from);
+    if (partial === undefined) throw new SeqError('UNAVAILABLE', 'the partial snapshot was discarded');
     const offset = numberFromWire(offsetBytes, 'offset');
-    if (offset !== arrival.receivedBytes) throw protocol(`a chunk at byte ${offset}, the next one is at ${arrival.receivedBytes}`);
+    if (offset !== partial.receivedBytes) throw protocol(`a chunk at byte ${offset}, the next one is at ${partial.receivedBytes}`);
     if (data.length === 0 || data.length > CHUNK_BYTES_MAX) throw protocol(`a chunk must have 1 to ${CHUNK_BYTES_MAX} bytes, got ${data.length}`);
-    if (offset + data.length > arrival.bytes.length)
-      throw protocol(`a chunk up to byte ${offset + data.length} of a snapshot of ${arrival.bytes.length}`);
-    data.copy(arrival.bytes, offset);
-    arrival.hash.update(data);
-    arrival.receivedBytes += data.length;
-    return this.#advance(from, arrival);
+    if (offset + data.length > partial.bytes.length)
+      throw protocol(`a chunk up to byte ${offset + data.length} of a snapshot of ${partial.bytes.length}`);
+    data.copy(partial.bytes, offset);
+    partial.hash.update(data);
+    partial.receivedBytes += data.length;
+    return this.#checkProgress(from, partial);
   }
 
-  /** Forgets what has come from this sender. True: there was something. */
+  /** Discards the sender's partial snapshot. Returns whether there was one. */
   drop(from: NodeId): boolean {
-    this.#arrivals.get(from)?.cancelIdle();
-    return this.#arrivals.delete(from);
+    this.#partials.get(from)?.cancelIdle();
+    return this.#partials.delete(from);
   }
 
-  /** Room that is taken by snapshots which are coming in. */
+  /** Memory reserved for incoming snapshots. */
   get heldBytes(): number {
-    return [...this.#arrivals.values()].reduce((sum, { bytes }) => sum + bytes.length, 0);
+    return [...this.#partials.values()].reduce((sum, { bytes }) => sum + bytes.length, 0);
   }
 
   close(): void {
-    for (const from of this.#arrivals.keys()) this.drop(from);
+    for (const from of this.#partials.keys()) this.drop(from);
   }
 
-  /** Hands it over when it is whole; otherwise waits for more, for a while. */
-  #advance(from: NodeId, arrival: Arrival): Progress {
-    const { offer, bytes, receivedBytes } = arrival;
-    arrival.cancelIdle();
+  /** Passes a complete snapshot to Raft, or restarts the idle timer of a partial one. */
+  #checkProgress(from: NodeId, partial: PartialSnapshot): Progress {
+    const { offer, bytes, receivedBytes } = partial;
+    partial.cancelIdle();
     if (receivedBytes < bytes.length) {
-      arrival.cancelIdle = this.#options.clock.after(IDLE_MAX_MS, () => this.drop(from));
+      partial.cancelIdle = this.#options.clock.after(IDLE_MAX_MS, () => this.drop(from));
       return { receivedBytes, isComplete: false };
     }
     this.drop(from);
-    if (!arrival.hash.digest().equals(offer.sha256))
+    if (!partial.hash.digest().equals(offer.sha256))
       throw protocol(`a snapshot of ${bytes.length} bytes that does not have the sha256 it was offered with`);
     this.#completed.set(from, offer.transferId);
     this.#options.observe({ type: 'snapshotReceived', peerId: from, index: offer.at.index, totalBytes: bytes.length });
@@ -121,12 +121,12 @@ export class SnapshotIntake {
     return { receivedBytes, isComplete: true };
   }
 
-  /** The offer of a later term goes before those of former ones: their senders lead no more. */
+  /** Evicts partial snapshots of earlier terms if necessary, because their senders no longer lead. */
   #makeRoom({ term, totalBytes }: Offer): void {
     const bytesMax = this.#options.bytesMax ?? SNAPSHOT_BYTES_MAX;
     if (totalBytes > bytesMax) throw full(`a snapshot of ${totalBytes} bytes, at most ${bytesMax} are taken`);
-    let heldBytes = [...this.#arrivals.values()].reduce((sum, { bytes }) => sum + bytes.length, 0);
-    for (const [from, { offer, bytes }] of this.#arrivals) {
+    let { heldBytes } = this;
+    for (const [from, { offer, bytes }] of this.#partials) {
       if (heldBytes + totalBytes <= bytesMax || offer.term >= term) continue;
       this.drop(from);
       heldBytes -= bytes.length;
@@ -136,7 +136,7 @@ export class SnapshotIntake {
   }
 }
 
-/** The term of the leader is no part of it: another leader may send the same snapshot. */
+/** Ignores the leader's term, because the same snapshot may be offered again in a later term. */
 function isSameSnapshot(one: Offer, other: Offer): boolean {
   return one.at.index === other.at.index && one.at.term === other.at.term && one.totalBytes === other.totalBytes && one.sha256.equals(other.sha256);
 }

@@ -7,24 +7,24 @@ import type { NodeId } from '../../raft/types.js';
 import { numberFromWire } from '../../rpc/codec/model.js';
 import { offerToWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
 import type { Hello, Removed, SnapshotProgress, SnapshotRequest, SnapshotResponse } from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { Wire } from '../../rpc/transport.js';
+import type { Transport } from '../../rpc/transport.js';
 import type { StoreEvent } from '../events.js';
 import { sha256Of } from '../snapshot/source.js';
 import { PeerCall, REDIAL } from './outbound.js';
 import { CHUNK_BYTES_MAX, SNAPSHOT_BYTES_MAX } from './snapshot-receiver.js';
 
-/** Bytes that may be on their way without an answer; then the sender waits. */
+/** Maximum unacknowledged bytes. At the limit the sender waits. */
 const WINDOW_BYTES = 16 * CHUNK_BYTES_MAX;
-/** Without any answer for so long, in ms, the stream is given up and made anew. */
+/** The stream is reopened after this long without a reply. */
 const STALL_MS = 5_000;
-/** Streams in a row that brought nothing further; then the transfer has failed, and Raft starts another when it is due. */
-const FRUITLESS_ATTEMPTS_MAX = 20;
-/** Times that the other side dropped what it had; then the transfer has failed. */
+/** The transfer fails after this many consecutive attempts without progress. Raft starts another when needed. */
+const STALLED_ATTEMPTS_MAX = 20;
+/** The transfer fails if the receiver discards its partial snapshot more often than this. */
 const RESTARTS_MAX = 3;
-/** A transfer takes no longer than this, in ms; then it has failed. The log has moved on meanwhile: a newer snapshot is better. */
+/** The transfer fails after this long. By then the log has grown, and a newer snapshot is more useful. */
 const TRANSFER_MAX_MS = 600_000;
-/** What no further attempt can mend. */
-const FINAL: ReadonlySet<ErrorCode> = new Set(['PERMISSION_DENIED', 'RESOURCE_EXHAUSTED', 'INVALID_ARGUMENT']);
+/** Errors that a retry cannot fix. */
+const FINAL_CODES: ReadonlySet<ErrorCode> = new Set(['PERMISSION_DENIED', 'RESOURCE_EXHAUSTED', 'INVALID_ARGUMENT']);
 
 type Progress = Extract<NonNullable<SnapshotResponse['answer']>, { $case: 'progress' }>;
 
@@ -34,10 +34,10 @@ export interface SnapshotSenderOptions {
   readonly hello: () => Hello;
   readonly onHello: (hello: Hello) => void;
   readonly onRemoved: (removed: Removed) => void;
-  /** The last snapshot that was given to `send`: handed to Raft over there, or given up. Never called from within `send`. */
+  /** Reports whether the latest snapshot reached the peer's Raft. Never called from within `send`. */
   readonly onSent: (ok: boolean) => void;
   readonly clock: Clock;
-  readonly wire?: Wire | undefined;
+  readonly wire?: Transport | undefined;
   readonly random: Random;
   readonly observe: Observer<StoreEvent>;
 }
@@ -46,24 +46,24 @@ interface Transfer {
   readonly message: MessageOf<'snapshot'>;
   readonly transferId: string;
   readonly startedMs: number;
-  /** Undefined until it is made. */
+  /** `undefined` until it is computed. */
   sha256: Buffer | undefined;
   attemptCount: number;
-  /** Since the last answer that brought it further. */
-  fruitlessCount: number;
+  /** Attempts since the last progress. */
+  stalledCount: number;
   restartCount: number;
-  /** The most that the other side ever had. */
-  bestBytes: number;
-  /** What the other side has now. */
+  /** The most bytes that the receiver has ever acknowledged. */
+  ackedBytesMax: number;
+  /** The bytes that the receiver has now. */
   ackedBytes: number;
   sentBytes: number;
-  /** The other side has said where to begin on this stream. */
-  isBegun: boolean;
+  /** The receiver has sent the starting offset for this stream. */
+  hasOffset: boolean;
 }
 
 /**
- * Sends snapshots to one peer, one at a time: a newer one takes the place of the one under way. A stream that breaks is
- * made anew, and goes on where the other side stopped.
+ * Sends snapshots to one peer, one at a time; a newer one replaces the current one. A broken stream is reopened and
+ * resumes at the receiver's offset.
  */
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
@@ -84,17 +84,17 @@ export class SnapshotSender {
     const none = {
       sha256: undefined,
       attemptCount: 0,
-      fruitlessCount: 0,
+      stalledCount: 0,
       restartCount: 0,
-      bestBytes: 0,
+      ackedBytesMax: 0,
       ackedBytes: 0,
       sentBytes: 0,
-      isBegun: false,
+      hasOffset: false,
     };
     const transfer: Transfer = { message, transferId: random.id128(), startedMs: clock.nowMs(), ...none };
     this.#transfer = transfer;
     this.#cancelLimit = clock.after(TRANSFER_MAX_MS, () => this.#finish(transfer, `not done after ${TRANSFER_MAX_MS} ms`));
-    // Deferred, so that the caller is done with its own step before anything is reported.
+    // Defer, so that the caller finishes its step before anything is reported.
     clock.defer(() => {
       const { data } = message.snapshot;
       if (data.length > SNAPSHOT_BYTES_MAX)
@@ -107,14 +107,14 @@ export class SnapshotSender {
     return this.#transfer !== undefined;
   }
 
-  /** The peer is somewhere else now. */
+  /** Reconnects after the peer's address has changed. */
   redial(): void {
     if (this.#call === undefined || this.#transfer === undefined) return;
     this.#stopCall();
     this.#dial(this.#transfer);
   }
 
-  /** Gives up the transfer under way, and reports nothing. */
+  /** Abandons the current transfer without reporting it. */
   close(): void {
     this.#transfer = undefined;
     this.#cancelHash();
@@ -133,12 +133,12 @@ export class SnapshotSender {
   #dial(transfer: Transfer): void {
     const { address, hello, onHello, onRemoved, clock, wire } = this.#options;
     transfer.attemptCount += 1;
-    transfer.fruitlessCount += 1;
-    transfer.isBegun = false;
+    transfer.stalledCount += 1;
+    transfer.hasOffset = false;
     this.#call = new PeerCall<Progress>({
       address: address(),
       method: 'installSnapshot',
-      hello: snapshotRequest.seal({ frame: { $case: 'hello', value: hello() } }),
+      hello: snapshotRequest.encode({ frame: { $case: 'hello', value: hello() } }),
       answers: snapshotResponse,
       onHello: (answered) => {
         onHello(answered);
@@ -164,17 +164,17 @@ export class SnapshotSender {
   #onProgress(transfer: Transfer, { receivedBytes, isComplete }: SnapshotProgress): void {
     const received = numberFromWire(receivedBytes, 'received bytes');
     const totalBytes = transfer.message.snapshot.data.length;
-    const isPossible = transfer.isBegun ? received > transfer.ackedBytes && received <= transfer.sentBytes : received <= totalBytes;
+    const isPossible = transfer.hasOffset ? received > transfer.ackedBytes && received <= transfer.sentBytes : received <= totalBytes;
     if (!isPossible || isComplete !== (received === totalBytes))
-      throw new SeqError('PROTOCOL', `it says that it has ${received} of ${totalBytes} bytes, and was sent ${transfer.sentBytes}`);
-    if (!transfer.isBegun) {
-      transfer.isBegun = true;
+      throw new SeqError('PROTOCOL', `the peer reports ${received} of ${totalBytes} bytes, and was sent ${transfer.sentBytes}`);
+    if (!transfer.hasOffset) {
+      transfer.hasOffset = true;
       transfer.sentBytes = received;
     }
     transfer.ackedBytes = received;
-    if (received > transfer.bestBytes) {
-      transfer.bestBytes = received;
-      transfer.fruitlessCount = 0;
+    if (received > transfer.ackedBytesMax) {
+      transfer.ackedBytesMax = received;
+      transfer.stalledCount = 0;
     }
     if (isComplete) return this.#finish(transfer, undefined);
     this.#watchStall(transfer);
@@ -192,7 +192,7 @@ export class SnapshotSender {
   }
 
   #write(frame: NonNullable<SnapshotRequest['frame']>): void {
-    this.#call?.write(snapshotRequest.seal({ frame }));
+    this.#call?.write(snapshotRequest.encode({ frame }));
   }
 
   #watchStall(transfer: Transfer): void {
@@ -205,12 +205,12 @@ export class SnapshotSender {
 
   #onDown(transfer: Transfer, error: SeqError): void {
     this.#stopCall();
-    // It drops what it has when something about it is wrong.
+    // The receiver discards its partial snapshot on a protocol error.
     if (error.code === 'PROTOCOL') transfer.restartCount += 1;
-    const isHopeless = FINAL.has(error.code) || transfer.restartCount > RESTARTS_MAX || transfer.fruitlessCount >= FRUITLESS_ATTEMPTS_MAX;
-    if (isHopeless) return this.#finish(transfer, error.message);
+    const isFinal = FINAL_CODES.has(error.code) || transfer.restartCount > RESTARTS_MAX || transfer.stalledCount >= STALLED_ATTEMPTS_MAX;
+    if (isFinal) return this.#finish(transfer, error.message);
     const { clock, random } = this.#options;
-    const waitMs = REDIAL.baseMs + backoffMs(random, { attempt: transfer.fruitlessCount, ...REDIAL });
+    const waitMs = REDIAL.baseMs + backoffMs(random, { attempt: transfer.stalledCount, ...REDIAL });
     this.#cancelRetry = clock.after(waitMs, () => this.#dial(transfer));
   }
 

@@ -7,28 +7,28 @@ import type { DropReason, RefusalReason, StoreEvent } from '../events.js';
 /** Totals since the start. */
 export interface PeerCounts {
   readonly refused: Readonly<Record<RefusalReason, number>>;
-  /** Messages of believed peers that broke a rule, each dropped alone. */
+  /** Invalid messages from accepted peers. Each was dropped without closing the stream. */
   readonly badMessages: number;
   readonly dropped: Readonly<Record<DropReason, number>>;
-  /** Snapshots of believed peers that were not what they should be, dropped as far as they had come. */
+  /** Invalid snapshots from accepted peers, which were discarded. */
   readonly snapshotsRefused: number;
 }
 
-/** What goes on happening is told at once and then at most this often, in ms, each time with how often it happened since. */
-const TELL_EVERY_MS = 60_000;
-/** Things that go on at once; beyond it the one that was told longest ago is news again when it happens next. */
-const SPELLS_MAX = 256;
+/** A recurring warning is emitted at once and then at most this often, with the count since the last one. */
+const EMIT_EVERY_MS = 60_000;
+/** Maximum warnings throttled at once. Above it the oldest is forgotten, so its next occurrence is emitted at once. */
+const THROTTLES_MAX = 256;
 
-interface Spell {
-  toldAtMs: number;
-  untoldCount: number;
+interface Throttle {
+  emittedAtMs: number;
+  suppressedCount: number;
 }
 
-/** Counts what a peer does wrong and what cannot be sent, and tells each without flooding a log: once for a spell. */
-export class PeerNotices {
+/** Counts peer errors and dropped messages, and emits throttled warnings about them. */
+export class PeerStats {
   readonly #clock: Clock;
   readonly #observe: Observer<StoreEvent>;
-  readonly #spells = new Map<string, Spell>();
+  readonly #throttles = new Map<string, Throttle>();
   readonly #refused: Record<RefusalReason, number> = {
     otherCluster: 0,
     otherNode: 0,
@@ -55,39 +55,41 @@ export class PeerNotices {
     return { refused: { ...this.#refused }, badMessages: this.#badMessages, dropped: { ...this.#dropped }, snapshotsRefused: this.#snapshotsRefused };
   }
 
-  /** `nodeId`: who it says it is; 0 when it did not say. */
+  /** `nodeId` is the id that the peer claims, or 0 if it sent none. */
   refused(nodeId: NodeId, reason: RefusalReason, why: string): void {
     this.#refused[reason] += 1;
-    this.#note(`refused ${nodeId} ${reason}`, 1, (count) => this.#observe({ type: 'peerRefused', nodeId, reason, why, count }));
+    this.#throttle(`refused ${nodeId} ${reason}`, 1, (count) => this.#observe({ type: 'peerRefused', nodeId, reason, why, count }));
   }
 
   badMessage(peerId: NodeId, why: string): void {
     this.#badMessages += 1;
-    this.#note(`badMessage ${peerId}`, 1, (count) => this.#observe({ type: 'badMessage', peerId, why, count }));
+    this.#throttle(`badMessage ${peerId}`, 1, (count) => this.#observe({ type: 'badMessage', peerId, why, count }));
   }
 
-  dropped(peerId: NodeId, lane: Lane, why: DropReason, messageCount: number): void {
+  dropped(peerId: NodeId, streamType: Lane, why: DropReason, messageCount: number): void {
     this.#dropped[why] += messageCount;
-    this.#note(`dropped ${peerId} ${lane} ${why}`, messageCount, (count) => this.#observe({ type: 'peerDropped', peerId, lane, why, count }));
+    this.#throttle(`dropped ${peerId} ${streamType} ${why}`, messageCount, (count) =>
+      this.#observe({ type: 'peerDropped', peerId, lane: streamType, why, count }),
+    );
   }
 
   snapshotRefused(peerId: NodeId, why: string): void {
     this.#snapshotsRefused += 1;
-    this.#note(`snapshot ${peerId}`, 1, (count) => this.#observe({ type: 'snapshotRefused', peerId, why, count }));
+    this.#throttle(`snapshot ${peerId}`, 1, (count) => this.#observe({ type: 'snapshotRefused', peerId, why, count }));
   }
 
-  #note(key: string, count: number, tell: (count: number) => void): void {
+  #throttle(key: string, count: number, emit: (count: number) => void): void {
     const nowMs = this.#clock.nowMs();
-    const spell = this.#spells.get(key);
-    if (spell !== undefined && nowMs - spell.toldAtMs < TELL_EVERY_MS) {
-      spell.untoldCount += count;
+    const throttle = this.#throttles.get(key);
+    if (throttle !== undefined && nowMs - throttle.emittedAtMs < EMIT_EVERY_MS) {
+      throttle.suppressedCount += count;
       return;
     }
-    // Last in the map is last told.
-    this.#spells.delete(key);
-    this.#spells.set(key, { toldAtMs: nowMs, untoldCount: 0 });
-    const [oldest] = this.#spells.keys();
-    if (oldest !== undefined && this.#spells.size > SPELLS_MAX) this.#spells.delete(oldest);
-    tell(count + (spell?.untoldCount ?? 0));
+    // Reinsert the key to keep the map in order of emission.
+    this.#throttles.delete(key);
+    this.#throttles.set(key, { emittedAtMs: nowMs, suppressedCount: 0 });
+    const [oldest] = this.#throttles.keys();
+    if (oldest !== undefined && this.#throttles.size > THROTTLES_MAX) this.#throttles.delete(oldest);
+    emit(count + (throttle?.suppressedCount ?? 0));
   }
 }

@@ -2,64 +2,64 @@ import type { Clock } from '../../base/clock.js';
 import type { Observer } from '../../base/observer.js';
 import type { Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
-import type { Transport } from '../../raft/driver/ports.js';
+import type { RaftTransport } from '../../raft/driver/ports.js';
 import type { Message } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
 import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
-import type { Handlers } from '../../rpc/server/server.js';
-import type { Service } from '../../rpc/server/service.js';
-import type { Wire } from '../../rpc/transport.js';
+import type { Handlers, Service } from '../../rpc/server/service.js';
+import type { Transport } from '../../rpc/transport.js';
 import type { LevelNotes } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
-import { type Heard, PeerAdmission, type PeerAdmissionOptions, type PeerMember } from './handshake.js';
-import { type Checkpoint, levelNotesToWire, PeerInbox, PeerReception } from './inbound.js';
-import { PeerLink } from './outbound.js';
-import { SnapshotIntake } from './snapshot-receiver.js';
+import { Handshake, type HandshakeOptions, type PeerIdentity, type PeerMember } from './handshake.js';
+import { InboundStreams } from './inbound.js';
+import { type Checkpoint, levelNotesToWire, MessageHandler } from './message-handler.js';
+import { OutboundStream } from './outbound.js';
+import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
-import { type PeerCounts, PeerNotices } from './stats.js';
+import { type PeerCounts, PeerStats } from './stats.js';
 
-export interface PeerTransportOptions extends PeerAdmissionOptions {
-  /** A message of a believed peer, for this node, well-formed; a snapshot when it is here whole and verified. */
+export interface PeerTransportOptions extends HandshakeOptions {
+  /** Receives each valid message from an accepted peer. Snapshots arrive complete and verified. */
   readonly receive: (message: Message) => void;
-  /** A member said hello and was believed: `uuidOf` knows it now. */
+  /** Called when a member's hello is accepted. `uuidOf` knows the member from then on. */
   readonly onHello: () => void;
-  /** What a peer says its state is. */
+  /** Receives a peer's state hash. */
   readonly onCheckpoint: (from: NodeId, checkpoint: Checkpoint) => void;
-  /** What a peer remembers of the cluster's level. */
+  /** Receives a peer's notes on the cluster level. */
   readonly onLevelNotes: (from: NodeId, notes: LevelNotes) => void;
-  /** Appends to this peer were lost, or may have been: once until one gets through again. Never called from within `send`. */
+  /** Called when appends may have been lost, and not again until one is sent. Never called from within `send`. */
   readonly onUnreachable: (id: NodeId) => void;
-  /** How the last snapshot given to `send` for this peer ended. Never called from within `send`. */
+  /** Reports the outcome of the latest snapshot for this peer. Never called from within `send`. */
   readonly onSnapshotSent: (id: NodeId, ok: boolean) => void;
-  /** A member says that the cluster has removed this node. Once; nobody is dialed any more. */
+  /** Called once when a member reports that this node was removed. The transport then stops dialing. */
   readonly onRemoved: (by: NodeId) => void;
   readonly clock: Clock;
-  readonly wire?: Wire | undefined;
+  readonly wire?: Transport | undefined;
   readonly random: Random;
   readonly observe: Observer<StoreEvent>;
 }
 
-interface Lanes {
-  readonly control: PeerLink;
-  readonly append: PeerLink;
+interface Streams {
+  readonly control: OutboundStream;
+  readonly append: OutboundStream;
 }
 
 interface Peer {
   target: PeerMember;
-  lanes: Lanes;
+  streams: Streams;
   readonly snapshots: SnapshotSender;
 }
 
 /**
- * Carries Raft messages between StoreSvrs. Appends and snapshots have lanes of their own, so that a large one never delays a
- * heartbeat. Nobody is believed before its hello: cluster, node, data directory and wire version must be right.
+ * Carries Raft messages between StoreSvrs. Appends and snapshots have their own streams, so a large one never delays a
+ * heartbeat. Every stream starts with a handshake (handshake.ts).
  */
-export class PeerTransport implements Transport {
+export class PeerTransport implements RaftTransport {
   readonly #options: PeerTransportOptions;
-  readonly #notices: PeerNotices;
-  readonly #admission: PeerAdmission;
-  readonly #intake: SnapshotIntake;
-  readonly #reception: PeerReception;
+  readonly #stats: PeerStats;
+  readonly #handshake: Handshake;
+  readonly #receiver: SnapshotReceiver;
+  readonly #inbound: InboundStreams;
   readonly #peers = new Map<NodeId, Peer>();
   #state: 'idle' | 'running' | 'removed' | 'closed' = 'idle';
 
@@ -67,26 +67,26 @@ export class PeerTransport implements Transport {
     this.#options = options;
     const { identity, clock, observe } = options;
     const { nodeId } = identity;
-    const notices = new PeerNotices(options);
-    this.#notices = notices;
-    this.#admission = new PeerAdmission(options);
-    this.#intake = new SnapshotIntake({ nodeId, receive: options.receive, observe, clock });
-    const inbox = new PeerInbox({ ...options, nodeId, intake: this.#intake, notices });
-    this.#reception = new PeerReception({ admission: this.#admission, inbox, notices, clock, onWelcome: () => this.#onWelcome() });
+    const stats = new PeerStats(options);
+    this.#stats = stats;
+    this.#handshake = new Handshake(options);
+    this.#receiver = new SnapshotReceiver({ nodeId, receive: options.receive, observe, clock });
+    const messageHandler = new MessageHandler({ ...options, nodeId, receiver: this.#receiver, stats });
+    this.#inbound = new InboundStreams({ handshake: this.#handshake, messageHandler, stats, clock, onAccepted: () => this.#onAccepted() });
   }
 
-  /** Begins to dial the others. */
+  /** Starts dialing the peers. */
   start(): void {
     if (this.#state !== 'idle') return;
     this.#state = 'running';
     this.#redial();
   }
 
-  /** The member table has changed: dials who is new, hangs up on who is gone or has moved, and asks again about everybody who is connected. */
+  /** Applies a membership change: dials new or moved peers, disconnects removed ones and revalidates inbound streams. */
   refresh(): void {
-    this.#admission.refresh();
+    this.#handshake.refresh();
     this.#redial();
-    this.#reception.refresh();
+    this.#inbound.refresh();
   }
 
   send(message: Message): void {
@@ -94,79 +94,79 @@ export class PeerTransport implements Transport {
     const peer = this.#peers.get(message.to);
     if (peer === undefined) return this.#cannotSend(message);
     if (message.type === 'snapshot') peer.snapshots.send(message);
-    else if (message.type === 'append' || message.type === 'appendReply') peer.lanes.append.send(message);
-    else peer.lanes.control.send(message);
+    else if (message.type === 'append' || message.type === 'appendReply') peer.streams.append.send(message);
+    else peer.streams.control.send(message);
   }
 
-  /** To all peers that are up; nobody misses one that is lost. */
+  /** Sends a checkpoint to all connected peers, best effort. */
   sendCheckpoint({ appliedIndex, stateHash }: Checkpoint): void {
     const value = { appliedIndex: BigInt(appliedIndex), stateHash };
-    for (const { lanes } of this.#peers.values()) lanes.control.sendFrame({ $case: 'checkpoint', value });
+    for (const { streams } of this.#peers.values()) streams.control.sendFrame({ $case: 'checkpoint', value });
   }
 
-  /** To the peers that know levels: 0.1.0 would end the stream. Nobody misses one that is lost. */
+  /** Sends the notes, best effort, to peers that support cluster levels. Release 0.1.0 would close the stream. */
   sendLevelNotes(notes: LevelNotes): void {
     const value = levelNotesToWire(notes);
-    for (const [id, { lanes }] of this.#peers) if (this.#knowsLevels(id)) lanes.control.sendFrame({ $case: 'levelNote', value });
+    for (const [id, { streams }] of this.#peers) if (this.#knowsLevels(id)) streams.control.sendFrame({ $case: 'levelNote', value });
   }
 
-  /** Its control lane is up. */
+  /** Whether the control stream to the peer is up. */
   isConnected(id: NodeId): boolean {
-    return this.#peers.get(id)?.lanes.control.isUp === true;
+    return this.#peers.get(id)?.streams.control.isUp === true;
   }
 
-  /** The data directory of a peer: what the table says, or else what the peer said itself. */
+  /** The uuid of a peer's data directory, from the member table or else from its hello. */
   uuidOf(id: NodeId): string | undefined {
-    return this.#admission.uuidOf(id);
+    return this.#handshake.uuidOf(id);
   }
 
-  /** What a peer said of itself when it was believed; undefined while it was not heard. */
-  heardOf(id: NodeId): Heard | undefined {
-    return this.#admission.heardOf(id);
+  /** The identity in a peer's accepted hello, or `undefined` before one. */
+  identityOf(id: NodeId): PeerIdentity | undefined {
+    return this.#handshake.identityOf(id);
   }
 
   get counts(): PeerCounts {
-    return this.#notices.counts;
+    return this.#stats.counts;
   }
 
   get underWay(): UnderWay {
     const peers = [...this.#peers.values()];
     return {
-      peerBytes: peers.reduce((sum, { lanes: { control, append } }) => sum + control.waitingBytes + append.waitingBytes, 0),
+      peerBytes: peers.reduce((sum, { streams: { control, append } }) => sum + control.waitingBytes + append.waitingBytes, 0),
       snapshotsSending: peers.filter(({ snapshots }) => snapshots.isSending).length,
-      snapshotBytes: this.#intake.heldBytes,
+      snapshotBytes: this.#receiver.heldBytes,
     };
   }
 
   service(handlers: Handlers): Service {
-    return this.#reception.service(handlers);
+    return this.#inbound.service(handlers);
   }
 
   close(): void {
     this.#state = 'closed';
-    this.#hangUp();
-    this.#reception.close();
-    this.#intake.close();
+    this.#disconnect();
+    this.#inbound.close();
+    this.#receiver.close();
   }
 
   #knowsLevels(id: NodeId): boolean {
-    return (this.heardOf(id)?.knownLevel ?? 0) > 0;
+    return (this.identityOf(id)?.knownLevel ?? 0) > 0;
   }
 
-  #onWelcome(): void {
-    // A node that joins answers whoever knows it, so it may have someone to dial now.
+  #onAccepted(): void {
+    // A joining node dials back every peer that it accepts.
     if (this.#options.isJoining()) this.#redial();
     this.#options.onHello();
   }
 
   #redial(): void {
     if (this.#state !== 'running') return;
-    const targets = this.#admission.targets();
+    const targets = this.#handshake.targets();
     for (const [id, peer] of this.#peers) {
       if (targets.has(id)) continue;
-      hangUp(peer);
+      disconnect(peer);
       this.#peers.delete(id);
-      this.#intake.drop(id);
+      this.#receiver.drop(id);
     }
     for (const [id, target] of targets) {
       const peer = this.#peers.get(id);
@@ -177,84 +177,84 @@ export class PeerTransport implements Transport {
 
   #update(peer: Peer, target: PeerMember): void {
     const hasMoved = peer.target.peerAddress !== target.peerAddress;
-    const isAnother = Object.values(peer.lanes).some(
+    const isAnother = Object.values(peer.streams).some(
       ({ peerUuid }) => peerUuid !== undefined && target.nodeUuid !== undefined && peerUuid !== target.nodeUuid,
     );
     peer.target = target;
     if (!hasMoved && !isAnother) return;
-    closeLanes(peer.lanes);
-    peer.lanes = this.#lanesTo(target);
+    closeStreams(peer.streams);
+    peer.streams = this.#streamsTo(target);
     peer.snapshots.redial();
   }
 
   #dial(target: PeerMember): Peer {
     const snapshots = new SnapshotSender({
-      ...this.#talk(target.id, Lane.LANE_SNAPSHOT),
+      ...this.#streamOptions(target.id, Lane.LANE_SNAPSHOT),
       address: () => this.#peers.get(target.id)?.target.peerAddress ?? target.peerAddress,
       onSent: (ok) => this.#options.onSnapshotSent(target.id, ok),
     });
-    return { target, lanes: this.#lanesTo(target), snapshots };
+    return { target, streams: this.#streamsTo(target), snapshots };
   }
 
-  #lanesTo({ id, peerAddress }: PeerMember): Lanes {
-    const notices = this.#notices;
-    const control = new PeerLink({ ...this.#talk(id, Lane.LANE_CONTROL), address: peerAddress, notices, onLost: () => undefined });
+  #streamsTo({ id, peerAddress }: PeerMember): Streams {
+    const stats = this.#stats;
+    const control = new OutboundStream({ ...this.#streamOptions(id, Lane.LANE_CONTROL), address: peerAddress, stats, onLost: () => undefined });
     const onLost = (): void => this.#options.onUnreachable(id);
-    const append = new PeerLink({ ...this.#talk(id, Lane.LANE_APPEND), address: peerAddress, notices, onLost });
+    const append = new OutboundStream({ ...this.#streamOptions(id, Lane.LANE_APPEND), address: peerAddress, stats, onLost });
     return { control, append };
   }
 
-  /** What every lane to a peer needs. */
-  #talk(peerId: NodeId, lane: Lane) {
+  /** The options that all streams to a peer share. */
+  #streamOptions(peerId: NodeId, streamType: Lane) {
     const { clock, wire, random, observe } = this.#options;
-    const hello = (): Hello => this.#admission.hello(peerId, lane);
-    const onHello = (answered: Hello): void => this.#onAnswered(peerId, answered);
+    const hello = (): Hello => this.#handshake.hello(peerId, streamType);
+    const onHello = (answered: Hello): void => this.#onHelloReply(peerId, answered);
     const onRemoved = (removed: Removed): void => this.#onRemoved(peerId, removed);
     return { peerId, hello, onHello, onRemoved, clock, wire, random, observe };
   }
 
-  /** Throws a SeqError unless the one that was dialed is who it should be. */
-  #onAnswered(peerId: NodeId, hello: Hello): void {
-    const verdict = this.#admission.judge(hello, { expected: peerId });
-    if (verdict.type === 'refused') {
-      this.#notices.refused(hello.nodeId, verdict.reason, verdict.error.message);
-      throw verdict.error;
+  /** Throws a SeqError unless the hello comes from the peer that was dialed. */
+  #onHelloReply(peerId: NodeId, hello: Hello): void {
+    const decision = this.#handshake.validateHello(hello, { expected: peerId });
+    if (decision.type === 'refused') {
+      this.#stats.refused(hello.nodeId, decision.reason, decision.error.message);
+      throw decision.error;
     }
-    // One that is removed is told when it dials; until `refresh` hangs up, talking to it is harmless.
-    this.#admission.welcome(hello);
+    // A removed peer is notified when it dials. Sending to it until `refresh` disconnects is harmless.
+    this.#handshake.accept(hello);
     this.#options.onHello();
   }
 
   #onRemoved(by: NodeId, removed: Removed): void {
-    this.#admission.checkRemoved(removed, by);
+    this.#handshake.checkRemoved(removed, by);
     if (this.#state !== 'running') return;
     this.#state = 'removed';
-    this.#hangUp();
+    this.#disconnect();
     this.#options.observe({ type: 'removedFromCluster', by });
     this.#options.onRemoved(by);
   }
 
-  #hangUp(): void {
-    for (const peer of this.#peers.values()) hangUp(peer);
+  #disconnect(): void {
+    for (const peer of this.#peers.values()) disconnect(peer);
     this.#peers.clear();
   }
 
-  /** Raft must not wait for what will never be answered. Reported later, for Raft is in the middle of a step. */
+  /** Reports the loss, so that Raft does not wait for a reply. The report is deferred because Raft is in mid-step. */
   #cannotSend({ to, type }: Message): void {
     const isAppend = type === 'append' || type === 'appendReply';
-    this.#notices.dropped(to, isAppend ? Lane.LANE_APPEND : Lane.LANE_CONTROL, 'unknownPeer', 1);
+    this.#stats.dropped(to, isAppend ? Lane.LANE_APPEND : Lane.LANE_CONTROL, 'unknownPeer', 1);
     const { onUnreachable, onSnapshotSent } = this.#options;
     if (isAppend) queueMicrotask(() => onUnreachable(to));
     if (type === 'snapshot') queueMicrotask(() => onSnapshotSent(to, false));
   }
 }
 
-function hangUp({ lanes, snapshots }: Peer): void {
-  closeLanes(lanes);
+function disconnect({ streams, snapshots }: Peer): void {
+  closeStreams(streams);
   snapshots.close();
 }
 
-function closeLanes({ control, append }: Lanes): void {
+function closeStreams({ control, append }: Streams): void {
   control.close();
   append.close();
 }

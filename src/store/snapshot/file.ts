@@ -1,4 +1,4 @@
-import { createHash, type Hash } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { hasCode, SeqError } from '../../base/errors.js';
@@ -9,8 +9,8 @@ import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import { Replica } from '../state/replica.js';
 import type { StoreState } from '../state/state.js';
 import { syncDirectory } from '../storage/data-dir.js';
-import { SnapshotDamageError } from '../storage/errors.js';
-import { decodeHeader, encodeHeader, type SnapshotHeader, type SnapshotTitle } from './metadata.js';
+import { SnapshotCorruptionError } from '../storage/errors.js';
+import { decodeHeader, encodeHeader, SHA256_BYTES, type SnapshotHeader, type SnapshotMetadata } from './metadata.js';
 
 /**
  * A backup of a cluster in one file:
@@ -18,15 +18,15 @@ import { decodeHeader, encodeHeader, type SnapshotHeader, type SnapshotTitle } f
  *   8 B 'SEQSNAP' and a zero | u32 format | u32 bytes of the header | header, JSON | the state, a StateSnapshot
  *   | 32 B SHA-256 of everything above
  *
- * Numbers are big-endian. A file of level 0 has format 1, as 0.1.0 writes and reads it; from level 1 on it is 2, and the header has the level. The beginning, up to the format, and the SHA-256 at the end are the same in every format to come, so that
- * a file of another version is told from a damaged one.
+ * Numbers are big-endian. Cluster level 0 uses format 1, which 0.1.0 reads and writes. Higher cluster levels use
+ * format 2, whose header includes the level. All future formats keep the magic, the format field and the final SHA-256,
+ * so that a file from another version can be distinguished from a corrupt one.
  */
 const MAGIC = Buffer.of(0x53, 0x45, 0x51, 0x53, 0x4e, 0x41, 0x50, 0);
 const FORMAT_OF_LEVEL_0 = 1;
-export const SNAPSHOT_FORMAT = 2;
+const SNAPSHOT_FORMAT = 2;
 const START_BYTES = 16;
-const SHA256_BYTES = 32;
-/** Far more than a header has. */
+/** A generous bound, far above the size of any real header. */
 const HEADER_BYTES_MAX = 65_536;
 const FILE_BYTES_MAX = START_BYTES + HEADER_BYTES_MAX + SNAPSHOT_BYTES_MAX + SHA256_BYTES;
 
@@ -35,19 +35,32 @@ export interface SnapshotFile {
   readonly data: Uint8Array;
 }
 
+/** A summary of a snapshot's contents. */
+export interface SnapshotCounts {
+  readonly sections: number;
+  /** The number of sections that ever had an owner. */
+  readonly sectionsUsed: number;
+  readonly allocs: number;
+  readonly members: readonly string[];
+  /** The highest maxSeq of any section. */
+  readonly maxSeq: bigint;
+  readonly raiseBy: bigint;
+}
+
 /**
- * Throws INVALID_ARGUMENT when there is no such file, it is no snapshot, or one of a format that this program does not read;
- * SnapshotDamageError when a single bit of it is not what was written.
+ * Throws INVALID_ARGUMENT if the file is missing, is not a snapshot or has an unsupported format, and
+ * SnapshotCorruptionError if it is corrupt.
  */
 export async function readSnapshotFile(path: string): Promise<SnapshotFile> {
   const bytes = await readWhole(path);
-  const damaged = (what: string, cause?: unknown): SnapshotDamageError => new SnapshotDamageError(`snapshot ${path} is damaged: ${what}`, { cause });
+  const corrupt = (what: string, cause?: unknown): SnapshotCorruptionError =>
+    new SnapshotCorruptionError(`snapshot ${path} is damaged: ${what}`, { cause });
   if (!bytes.subarray(0, MAGIC.length).equals(MAGIC)) throw new SeqError('INVALID_ARGUMENT', `${path} is no snapshot of seqsvr`);
-  if (bytes.length < START_BYTES + SHA256_BYTES) throw damaged(`only ${bytes.length} bytes are there`);
+  if (bytes.length < START_BYTES + SHA256_BYTES) throw corrupt(`only ${bytes.length} bytes are there`);
   const bodyEnd = bytes.length - SHA256_BYTES;
   const sha256 = createHash('sha256').update(bytes.subarray(0, bodyEnd)).digest();
-  if (!sha256.equals(bytes.subarray(bodyEnd))) throw damaged('its checksum does not match: it was cut short, or changed');
-  // Only now: a checksum that holds says that another version wrote it.
+  if (!sha256.equals(bytes.subarray(bodyEnd))) throw corrupt('its checksum does not match: the file was truncated or modified');
+  // Check the format AFTER the checksum, so that a flipped bit is not mistaken for another version.
   const format = bytes.readUInt32BE(MAGIC.length);
   if (format < FORMAT_OF_LEVEL_0 || format > SNAPSHOT_FORMAT)
     throw new SeqError(
@@ -56,44 +69,85 @@ export async function readSnapshotFile(path: string): Promise<SnapshotFile> {
     );
   const dataAt = START_BYTES + bytes.readUInt32BE(MAGIC.length + 4);
   const header = dataAt > bodyEnd ? undefined : decodeHeader(bytes.subarray(START_BYTES, dataAt));
-  if (header === undefined) throw damaged('its header cannot be read');
+  if (header === undefined) throw corrupt('its header cannot be read');
   requireKnownLevel(header.level ?? 0, `snapshot ${path}`);
-  if (header.dataBytes !== bodyEnd - dataAt) throw damaged(`it holds ${bodyEnd - dataAt} bytes of state, its header says ${header.dataBytes}`);
+  if (header.dataBytes !== bodyEnd - dataAt) throw corrupt(`it holds ${bodyEnd - dataAt} bytes of state, its header says ${header.dataBytes}`);
   return { header, data: bytes.subarray(dataAt, bodyEnd) };
 }
 
-/** Writes a snapshot beside its place and puts it there once it is whole and on disk. A file of that name stays until then. */
+/**
+ * Loads a snapshot's state, and verifies that it is valid and matches the header, which the file's checksum cannot
+ * show. Throws SnapshotCorruptionError for the first problem.
+ */
+export function stateOf({ header, data }: SnapshotFile, path: string): Replica {
+  const invalid = (what: string): SnapshotCorruptionError => new SnapshotCorruptionError(`snapshot ${path} is unusable: ${what}`);
+  const replica = new Replica(new Map(), () => undefined);
+  const records = replica.parseSnapshot(data);
+  if (records === undefined) throw invalid('its state cannot be read');
+  replica.restore(records);
+  const { cluster, sections } = replica.state;
+  if (cluster === undefined) throw invalid('it holds no cluster');
+  if (cluster.clusterId !== header.clusterId) throw invalid(`it is of cluster ${cluster.clusterId}, its header says ${header.clusterId}`);
+  const { generation, value } = cluster.version;
+  if (generation !== header.version.generation || value !== header.version.value)
+    throw invalid(`it has routing version ${generation}.${value}, its header says ${header.version.generation}.${header.version.value}`);
+  if (replica.hash !== header.stateHash) throw invalid(`its state hash is ${replica.hash}, its header says ${header.stateHash}`);
+  if (sections.length !== sectionCountOf(cluster.geometry))
+    throw invalid(`it has ${sections.length} sections, its geometry ${sectionCountOf(cluster.geometry)}`);
+  checkOwners(replica.state, invalid);
+  // A restore would silently lose any field that this version does not know.
+  if (!Buffer.from(replica.snapshot()).equals(data)) throw invalid('it changes when encoded again, so another version of the program wrote it');
+  return replica;
+}
+
+export function countsOf(state: StoreState): SnapshotCounts {
+  const used = state.sections.filter(({ epoch }) => epoch > 0);
+  return {
+    sections: state.sections.length,
+    sectionsUsed: used.length,
+    allocs: state.allocs.length,
+    members: state.members.map(({ name }) => name),
+    maxSeq: used.reduce((most: bigint, { maxSeq }) => (maxSeq > most ? maxSeq : most), 0n),
+    raiseBy: state.cluster?.raiseBy ?? 0n,
+  };
+}
+
+/** Writes a snapshot to a temporary file and renames it once it is synced. An existing file survives until then. */
 export class SnapshotWriter {
   readonly #path: string;
   readonly #partialPath: string;
   readonly #file: FileHandle;
-  readonly #title: SnapshotTitle;
+  readonly #metadata: SnapshotMetadata;
   readonly #hash = createHash('sha256');
   readonly #dataHash = createHash('sha256');
   #dataBytes = 0;
 
-  private constructor(path: string, parts: { readonly partialPath: string; readonly file: FileHandle; readonly title: SnapshotTitle }) {
+  private constructor(path: string, parts: { readonly partialPath: string; readonly file: FileHandle; readonly metadata: SnapshotMetadata }) {
     this.#path = path;
     this.#partialPath = parts.partialPath;
     this.#file = parts.file;
-    this.#title = parts.title;
+    this.#metadata = parts.metadata;
   }
 
   /**
-   * `writtenBy`: the program's version. Whoever made it calls `finish` or `discard`. Two may write to one place at once: each has a file
-   * of its own until it is whole, and the last to finish stays.
+   * Starts a file. The caller must call `finish` or `discard`. Concurrent writers to one path use separate temporary
+   * files, and the last to finish wins. `writtenBy` is the program's version.
    */
-  static async begin(path: string, title: SnapshotTitle, { writtenBy, random }: { writtenBy: string; random: Random }): Promise<SnapshotWriter> {
+  static async begin(
+    path: string,
+    metadata: SnapshotMetadata,
+    { writtenBy, random }: { writtenBy: string; random: Random },
+  ): Promise<SnapshotWriter> {
     const partialPath = join(dirname(path), `.${basename(path)}.${random.id128()}.partial`);
     const file = await open(partialPath, 'wx');
-    const writer = new SnapshotWriter(path, { partialPath, file, title });
-    const header = encodeHeader(title, writtenBy);
+    const writer = new SnapshotWriter(path, { partialPath, file, metadata });
+    const header = encodeHeader(metadata, writtenBy);
     const start = Buffer.alloc(START_BYTES);
     MAGIC.copy(start);
-    start.writeUInt32BE(title.level === 0 ? FORMAT_OF_LEVEL_0 : SNAPSHOT_FORMAT, MAGIC.length);
+    start.writeUInt32BE(metadata.level === 0 ? FORMAT_OF_LEVEL_0 : SNAPSHOT_FORMAT, MAGIC.length);
     start.writeUInt32BE(header.length, MAGIC.length + 4);
     try {
-      await writer.#append(Buffer.concat([start, header]), writer.#hash);
+      await writer.#append(Buffer.concat([start, header]));
       return writer;
     } catch (error) {
       await writer.discard();
@@ -101,23 +155,27 @@ export class SnapshotWriter {
     }
   }
 
-  /** The next bytes of the state. Throws PROTOCOL when there are more than the title said. */
+  /** Appends state bytes. Throws PROTOCOL if they exceed the size in the metadata. */
   async add(chunk: Uint8Array): Promise<void> {
     this.#dataBytes += chunk.length;
-    if (this.#dataBytes > this.#title.totalBytes) throw new SeqError('PROTOCOL', `more than the ${this.#title.totalBytes} bytes that were announced`);
+    if (this.#dataBytes > this.#metadata.totalBytes)
+      throw new SeqError('PROTOCOL', `more than the ${this.#metadata.totalBytes} bytes that were announced`);
     this.#dataHash.update(chunk);
-    await this.#append(chunk, this.#hash);
+    await this.#append(chunk);
   }
 
-  /** Resolves when it is in its place, for good, with its size. Throws PROTOCOL when it is not what the title said; discards it whenever it throws. */
+  /**
+   * Makes the file durable under its final name and returns its size in bytes. Throws PROTOCOL if the data does not
+   * match the metadata. Any error discards the temporary file.
+   */
   async finish(): Promise<number> {
     try {
-      if (this.#dataBytes !== this.#title.totalBytes)
-        throw new SeqError('PROTOCOL', `only ${this.#dataBytes} of ${this.#title.totalBytes} bytes came`);
-      if (!this.#dataHash.digest().equals(this.#title.sha256))
+      if (this.#dataBytes !== this.#metadata.totalBytes)
+        throw new SeqError('PROTOCOL', `only ${this.#dataBytes} of ${this.#metadata.totalBytes} bytes were received`);
+      if (!this.#dataHash.digest().equals(this.#metadata.sha256))
         throw new SeqError('PROTOCOL', 'the state does not have the sha256 it was announced with');
       await this.#file.appendFile(this.#hash.digest());
-      // On disk BEFORE it has its name: a name stands for a whole file.
+      // Sync BEFORE the rename, so that the final name always refers to a complete file.
       await this.#file.sync();
       const { size } = await this.#file.stat();
       await this.#file.close();
@@ -135,8 +193,8 @@ export class SnapshotWriter {
     await rm(this.#partialPath, { force: true });
   }
 
-  async #append(bytes: Uint8Array, hash: Hash): Promise<void> {
-    hash.update(bytes);
+  async #append(bytes: Uint8Array): Promise<void> {
+    this.#hash.update(bytes);
     await this.#file.appendFile(bytes);
   }
 }
@@ -144,17 +202,17 @@ export class SnapshotWriter {
 async function readWhole(path: string): Promise<Buffer> {
   const file = await openForReading(path);
   try {
-    const about = await file.stat();
-    if (!about.isFile()) throw new SeqError('INVALID_ARGUMENT', `${path} is no file`);
-    if (about.size > FILE_BYTES_MAX)
-      throw new SeqError('INVALID_ARGUMENT', `${path} has ${about.size} bytes, a snapshot has at most ${FILE_BYTES_MAX}`);
+    const stats = await file.stat();
+    if (!stats.isFile()) throw new SeqError('INVALID_ARGUMENT', `${path} is not a file`);
+    if (stats.size > FILE_BYTES_MAX)
+      throw new SeqError('INVALID_ARGUMENT', `${path} has ${stats.size} bytes, a snapshot has at most ${FILE_BYTES_MAX}`);
     return await file.readFile();
   } finally {
     await file.close();
   }
 }
 
-/** Throws INVALID_ARGUMENT when it is not there: also when it went a moment ago, for another schedule may prune the folder. */
+/** Throws INVALID_ARGUMENT if the file is missing. Another backup schedule can prune it at any moment. */
 async function openForReading(path: string): Promise<FileHandle> {
   try {
     return await open(path, 'r');
@@ -164,58 +222,9 @@ async function openForReading(path: string): Promise<FileHandle> {
   }
 }
 
-/** What is in a snapshot, counted. */
-export interface SnapshotCounts {
-  readonly sections: number;
-  /** Those that ever had an owner. */
-  readonly sectionsUsed: number;
-  readonly allocs: number;
-  readonly members: readonly string[];
-  /** The highest of any section. */
-  readonly maxSeq: bigint;
-  readonly raiseBy: bigint;
-}
-
-/**
- * The state that a snapshot holds, once everything about it was checked: the checksum says that it is what was written, and this that
- * what was written is a state, the one that the header speaks of. Throws SnapshotDamageError with the first thing that is not so.
- */
-export function stateOf({ header, data }: SnapshotFile, path: string): Replica {
-  const wrong = (what: string): SnapshotDamageError => new SnapshotDamageError(`snapshot ${path} is not to be used: ${what}`);
-  const replica = new Replica(new Map(), () => undefined);
-  const records = replica.parseSnapshot(data);
-  if (records === undefined) throw wrong('its state cannot be read');
-  replica.restore(records);
-  const { cluster, sections } = replica.state;
-  if (cluster === undefined) throw wrong('it holds no cluster');
-  if (cluster.clusterId !== header.clusterId) throw wrong(`it is of cluster ${cluster.clusterId}, its header says ${header.clusterId}`);
-  const { generation, value } = cluster.version;
-  if (generation !== header.version.generation || value !== header.version.value)
-    throw wrong(`it has routing version ${generation}.${value}, its header says ${header.version.generation}.${header.version.value}`);
-  if (replica.hash !== header.stateHash) throw wrong(`its state hash is ${replica.hash}, its header says ${header.stateHash}`);
-  if (sections.length !== sectionCountOf(cluster.geometry))
-    throw wrong(`it has ${sections.length} sections, its geometry ${sectionCountOf(cluster.geometry)}`);
-  checkOwners(replica.state, wrong);
-  // Whatever this program does not know would be lost in a restore.
-  if (!Buffer.from(replica.snapshot()).equals(data)) throw wrong('written again it is not the same: another version of the program made it');
-  return replica;
-}
-
-export function countsOf(state: StoreState): SnapshotCounts {
-  const used = state.sections.filter(({ epoch }) => epoch > 0);
-  return {
-    sections: state.sections.length,
-    sectionsUsed: used.length,
-    allocs: state.allocs.length,
-    members: state.members.map(({ name }) => name),
-    maxSeq: used.reduce((most: bigint, { maxSeq }) => (maxSeq > most ? maxSeq : most), 0n),
-    raiseBy: state.cluster?.raiseBy ?? 0n,
-  };
-}
-
-/** base <= maxSeq is asserted where a section is set; who owns one must be known. */
-function checkOwners(state: StoreState, wrong: (what: string) => SnapshotDamageError): void {
+/** Checks that every owner is a known AllocSvr. StoreState has already asserted base <= maxSeq. */
+function checkOwners(state: StoreState, invalid: (what: string) => SnapshotCorruptionError): void {
   for (const [section, { owner }] of state.sections.entries())
     if (owner !== undefined && state.alloc(owner.allocId) === undefined)
-      throw wrong(`section ${section} is owned by ${owner.allocId}, which is not in it`);
+      throw invalid(`section ${section} is owned by ${owner.allocId}, which is not in it`);
 }

@@ -1,50 +1,52 @@
-/** Between two looks, in ms: a raise lifts a section by about a minute of its traffic at once, so a shorter look would see only lumps. */
-export const LOOK_EVERY_MS = 60_000;
+/** One raise covers about a minute of a section's traffic, so a shorter interval would measure only spikes. */
+export const SAMPLE_EVERY_MS = 60_000;
 
-/** How fast numbers were used up, as far as a node has seen. */
+/** The peak rate at which a node has seen numbers being used. */
 export interface Growth {
-  /** Numbers a second by which maxSeq of the busiest section grew, in its busiest minute. */
+  /** The growth of maxSeq in the busiest section during its busiest minute. */
   readonly maxSeqPerSecond: number;
-  /** For how long it was looked, in ms. */
+  /** The length of the observation. */
   readonly observedMs: number;
 }
 
-/** What a section looks like to the meter. */
-interface Measured {
+interface SectionSample {
   readonly maxSeq: bigint;
 }
 
-/** Remembers the fastest growth of any section. A backup tells it along, so that whoever restores it knows what may have been handed out since. */
+/**
+ * Tracks the fastest growth of any section. The rate is stored in each backup, so that a restore can estimate how many
+ * numbers were issued after it.
+ */
 export class GrowthMeter {
-  #before: readonly Measured[] = [];
+  #before: readonly SectionSample[] = [];
   #beforeMs = 0;
   #startedMs: number | undefined;
   #peakPerSecond = 0;
 
-  /** Called often; looks when it is time. The sections are values that never change, so holding on to them is a copy. */
-  look(sections: readonly Measured[], nowMs: number): void {
+  /** Takes a sample if one is due, and is cheap otherwise. Sections are immutable, so a shallow copy is enough. */
+  sample(sections: readonly SectionSample[], nowMs: number): void {
     const tookMs = nowMs - this.#beforeMs;
-    // Another length: the cluster was founded meanwhile, or never.
+    // The length changes only when the cluster is bootstrapped.
     if (this.#startedMs !== undefined && sections.length === this.#before.length) {
-      if (tookMs < LOOK_EVERY_MS) return;
-      // Up, for a rate that is told too low is a danger.
-      this.#peakPerSecond = Math.max(this.#peakPerSecond, Math.ceil((this.#fastest(sections) * 1000) / tookMs));
+      if (tookMs < SAMPLE_EVERY_MS) return;
+      // Round up, because underestimating the rate is unsafe.
+      this.#peakPerSecond = Math.max(this.#peakPerSecond, Math.ceil((this.#largestGrowth(sections) * 1000) / tookMs));
     } else if (sections.length > 0) this.#startedMs = nowMs;
     this.#before = [...sections];
     this.#beforeMs = nowMs;
   }
 
-  /** Undefined before the first whole look. */
-  get seen(): Growth | undefined {
+  /** `undefined` until one full interval has been measured. */
+  get peak(): Growth | undefined {
     if (this.#startedMs === undefined || this.#beforeMs === this.#startedMs) return undefined;
     return { maxSeqPerSecond: this.#peakPerSecond, observedMs: Math.round(this.#beforeMs - this.#startedMs) };
   }
 
-  #fastest(sections: readonly Measured[]): number {
+  #largestGrowth(sections: readonly SectionSample[]): number {
     let most = 0n;
     for (const [at, section] of sections.entries()) {
       const before = this.#before[at];
-      // A release may lower it.
+      // A release may lower maxSeq.
       if (before === undefined || before === section || section.maxSeq <= before.maxSeq) continue;
       const grown = section.maxSeq - before.maxSeq;
       if (grown > most) most = grown;

@@ -1,43 +1,53 @@
 import { SeqError } from '../../base/errors.js';
 import type { Version } from '../../model/version.js';
-import { numberFromWire, placeFromWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
+import { numberFromWire, logPositionFromWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
 import type * as wire from '../../rpc/gen/seqsvr/v1/admin.js';
 import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import type { Growth } from './growth.js';
 
-const SHA256_BYTES = 32;
+export const SHA256_BYTES = 32;
 
-/** Everything about a copy of the state but its bytes. */
-export interface SnapshotTitle {
+/** Describes a snapshot. The wire format calls this message SnapshotTitle. */
+export interface SnapshotMetadata {
   readonly clusterId: string;
   readonly version: Version;
-  /** Of the cluster (model/cluster-level.ts). */
+  /** The cluster level (model/cluster-level.ts). */
   readonly level: number;
-  /** The last entry in it. */
+  /** The index of the last entry in the snapshot. */
   readonly index: number;
-  /** Never below that of the entry. */
+  /** At least the term of the entry at `index`. */
   readonly term: number;
-  /** By the wall clock of the leader. */
+  /** Unix time on the leader's wall clock. */
   readonly takenAtMs: number;
   readonly stateHash: string;
   readonly totalBytes: number;
   readonly sha256: Buffer;
-  /** Undefined: the leader had not run for long enough to know. */
+  /** `undefined` if the leader had not been up long enough to measure it. */
   readonly growth: Growth | undefined;
 }
 
-export function titleToWire({
-  clusterId,
-  version,
-  level,
-  index,
-  term,
-  takenAtMs,
-  stateHash,
-  totalBytes,
-  sha256,
-  growth,
-}: SnapshotTitle): wire.SnapshotTitle {
+/** The header of a snapshot file. It is JSON, so that an operator can read it with `head -c 600 FILE`. */
+export interface SnapshotHeader {
+  readonly clusterId: string;
+  readonly version: Version;
+  /** The cluster level (model/cluster-level.ts). Absent in format 1, which implies cluster level 0. */
+  readonly level?: number | undefined;
+  readonly index: number;
+  readonly term: number;
+  /** Unix time on the leader's wall clock. */
+  readonly takenAtMs: number;
+  readonly stateHash: string;
+  readonly dataBytes: number;
+  /** The leader's hash of the state bytes, as 64 hex digits. */
+  readonly dataSha256: string;
+  /** `undefined` if the leader had not been up long enough to measure it. */
+  readonly growth: Growth | undefined;
+  /** The version of the program that wrote the file. */
+  readonly writtenBy: string;
+}
+
+export function metadataToWire(metadata: SnapshotMetadata): wire.SnapshotTitle {
+  const { clusterId, version, level, index, term, takenAtMs, stateHash, totalBytes, sha256, growth } = metadata;
   return {
     clusterId,
     routingVersion: versionToWire(version),
@@ -52,21 +62,22 @@ export function titleToWire({
   };
 }
 
-/** Throws PROTOCOL with the value and the rule when the title cannot be meant. */
-export function titleFromWire(title: wire.SnapshotTitle): SnapshotTitle {
-  const { clusterId, routingVersion, takenAtUnixMs, stateHash, sha256, growth } = title;
-  if (!/^[0-9a-f]{32}$/.test(clusterId)) throw protocol('a cluster id must be 32 hex digits');
-  if (routingVersion === undefined) throw protocol('a snapshot without a version');
-  const [index, term] = [placeFromWire(title.index, 'index'), placeFromWire(title.term, 'term')];
-  if (index === 0 || term === 0) throw protocol(`a snapshot at index ${index} of term ${term}`);
-  const totalBytes = numberFromWire(title.totalBytes, 'total bytes');
-  if (totalBytes < 1 || totalBytes > SNAPSHOT_BYTES_MAX) throw protocol(`a snapshot must have 1 to ${SNAPSHOT_BYTES_MAX} bytes, got ${totalBytes}`);
-  if (!/^[0-9a-f]{0,64}$/.test(stateHash)) throw protocol('a state hash must be hex digits');
-  if (sha256.length !== SHA256_BYTES) throw protocol(`a sha256 of ${sha256.length} bytes`);
+/** Throws PROTOCOL if the metadata is invalid. */
+export function metadataFromWire(metadata: wire.SnapshotTitle): SnapshotMetadata {
+  const { clusterId, routingVersion, takenAtUnixMs, stateHash, sha256, growth } = metadata;
+  if (!/^[0-9a-f]{32}$/.test(clusterId)) throw protocolError('a cluster id must be 32 hex digits');
+  if (routingVersion === undefined) throw protocolError('a snapshot without a version');
+  const [index, term] = [logPositionFromWire(metadata.index, 'index'), logPositionFromWire(metadata.term, 'term')];
+  if (index === 0 || term === 0) throw protocolError(`a snapshot at index ${index} of term ${term}`);
+  const totalBytes = numberFromWire(metadata.totalBytes, 'total bytes');
+  if (totalBytes < 1 || totalBytes > SNAPSHOT_BYTES_MAX)
+    throw protocolError(`a snapshot must have 1 to ${SNAPSHOT_BYTES_MAX} bytes, got ${totalBytes}`);
+  if (!/^[0-9a-f]{0,64}$/.test(stateHash)) throw protocolError('a state hash must be hex digits');
+  if (sha256.length !== SHA256_BYTES) throw protocolError(`a sha256 of ${sha256.length} bytes`);
   return {
     clusterId,
     version: versionFromWire(routingVersion),
-    level: title.level ?? 0,
+    level: metadata.level ?? 0,
     index,
     term,
     takenAtMs: numberFromWire(takenAtUnixMs, 'time'),
@@ -80,39 +91,15 @@ export function titleFromWire(title: wire.SnapshotTitle): SnapshotTitle {
   };
 }
 
-function protocol(message: string): SeqError {
-  return new SeqError('PROTOCOL', message);
-}
-
-/** What a snapshot file says of its content. JSON, so that `head -c 600 FILE` shows it when no program of ours is at hand. */
-export interface SnapshotHeader {
-  readonly clusterId: string;
-  readonly version: Version;
-  /** Of the cluster (model/cluster-level.ts). Not in a file of format 1, which is of level 0. */
-  readonly level?: number | undefined;
-  readonly index: number;
-  readonly term: number;
-  /** By the wall clock of the leader that made it, ms since 1970. */
-  readonly takenAtMs: number;
-  readonly stateHash: string;
-  readonly dataBytes: number;
-  /** Of the state alone, as the leader worked it out, 64 hex digits. */
-  readonly dataSha256: string;
-  /** Undefined: the leader had not run for long enough to know. */
-  readonly growth: Growth | undefined;
-  /** Version of the program. */
-  readonly writtenBy: string;
-}
-
-export function encodeHeader(title: SnapshotTitle, writtenBy: string): Buffer {
-  const { totalBytes, sha256, clusterId, version, level, index, term, takenAtMs, stateHash, growth } = title;
+export function encodeHeader(metadata: SnapshotMetadata, writtenBy: string): Buffer {
+  const { totalBytes, sha256, clusterId, version, level, index, term, takenAtMs, stateHash, growth } = metadata;
   const rest = { dataBytes: totalBytes, dataSha256: sha256.toString('hex'), growth, writtenBy };
-  const levelled = level === 0 ? {} : { level };
-  const header: SnapshotHeader = { clusterId, version, ...levelled, index, term, takenAtMs, stateHash, ...rest };
+  const levelField = level === 0 ? {} : { level };
+  const header: SnapshotHeader = { clusterId, version, ...levelField, index, term, takenAtMs, stateHash, ...rest };
   return Buffer.from(JSON.stringify(header));
 }
 
-/** Undefined: it is not a header that this program writes. */
+/** Returns `undefined` if the header is malformed. */
 export function decodeHeader(bytes: Uint8Array): SnapshotHeader | undefined {
   let value: unknown;
   try {
@@ -122,6 +109,10 @@ export function decodeHeader(bytes: Uint8Array): SnapshotHeader | undefined {
     throw error;
   }
   return isHeader(value) ? value : undefined;
+}
+
+function protocolError(message: string): SeqError {
+  return new SeqError('PROTOCOL', message);
 }
 
 function isHeader(value: unknown): value is SnapshotHeader {

@@ -4,30 +4,29 @@ import type { Random } from '../../base/random.js';
 import { decodeConfChange } from '../../raft/conf-change.js';
 import { EMPTY_CONF_STATE, type Index } from '../../raft/types.js';
 import { Replica } from '../state/replica.js';
-import { dataDirOf, drawJoinerId, type Identity, readIdentityFile, readQuarantine, replaceIdentityFile } from '../storage/data-dir.js';
-import { DamageError } from '../storage/errors.js';
-import { LevelStorage, type Opened } from '../storage/raft-storage.js';
+import { dataDirOf, drawJoiningId, type Identity, readIdentityFile, readQuarantine, replaceIdentityFile } from '../storage/data-dir.js';
+import { CorruptionError } from '../storage/errors.js';
+import { DiskStorage, type OpenedStorage } from '../storage/raft-storage.js';
 import { generationAfter, recoverState, recoveryBump } from './restart-state.js';
 
 export interface RecoverOptions {
   readonly dataDir: string;
   readonly clusterId: string;
-  /** How this node is reached from now on. */
+  /** The name and addresses of this node after the recovery. */
   readonly member: { readonly name: string; readonly peerAddress: string; readonly address: string };
-  /** Undefined: the default above. */
+  /** Defaults to `recoveryBump`. */
   readonly bump: bigint | undefined;
   readonly wallMs: number;
   readonly random: Random;
 }
 
-/** What was found and done. */
 export interface RecoveryReport {
   readonly clusterId: string;
   readonly oldGeneration: number;
   readonly newGeneration: number;
   readonly bump: bigint;
   readonly sectionsLifted: number;
-  /** Entries that this node did not know to be committed: they count from now on. */
+  /** Entries that the recovery applied although this node did not know them to be committed. */
   readonly uncommittedEntriesTaken: number;
   readonly lastIndex: Index;
   readonly membersDropped: readonly string[];
@@ -36,22 +35,56 @@ export interface RecoveryReport {
 }
 
 /**
- * Makes a cluster of one from the data directory of a member whose majority is lost for good. Offline, and the last
- * resort: everything in its log counts as committed, and what it did not have is lost. Throws INVALID_ARGUMENT while a
- * process has the directory, DamageError when it is not as written. Cut short it can be run again.
+ * Converts a member's data directory into a single-node cluster after the majority is permanently lost. This offline
+ * step is a last resort. The member's whole log counts as committed, and entries that it lacks are lost. An interrupted
+ * recovery can be repeated. Throws INVALID_ARGUMENT if the directory is in use, and CorruptionError if it is corrupt.
  */
 export async function recoverStore(options: RecoverOptions): Promise<RecoveryReport> {
   const { dataDir, clusterId, random } = options;
-  const next: Identity = { clusterId, nodeId: drawJoinerId(random), nodeUuid: random.id128() };
+  const next: Identity = { clusterId, nodeId: drawJoiningId(random), nodeUuid: random.id128() };
   let report: RecoveryReport | undefined;
-  const identity = await reidentify(dataDir, next, async (opened, becomes) => {
-    report = await recover(opened, becomes, options);
+  const identity = await reidentify(dataDir, next, async (opened, target) => {
+    report = await recover(opened, target, options);
   });
-  assert(report !== undefined, 'what was recovered is known');
+  assert(report !== undefined, 'a recovery produces a report');
   return { ...report, nodeId: identity.nodeId, nodeUuid: identity.nodeUuid };
 }
 
-async function recover(opened: Opened, identity: Identity, options: RecoverOptions): Promise<RecoveryReport> {
+/**
+ * Gives an offline data directory the identity `next`, after `change` has rewritten its contents. An interrupted call
+ * can be repeated, and no store starts on the directory until it completes. The repeat keeps the identity of the first
+ * attempt, and `change` may see its own earlier result. Returns the final identity.
+ *
+ * Throws INVALID_ARGUMENT if the directory is in use or empty, and CorruptionError if it is corrupt.
+ */
+export async function reidentify(
+  path: string,
+  next: Identity,
+  change: (opened: OpenedStorage, target: Identity) => Promise<void>,
+): Promise<Identity> {
+  const quarantine = await readQuarantine(path);
+  if (quarantine !== undefined) throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
+  const found = await readIdentityFile(path);
+  if (found?.state !== 'ready') throw new SeqError('INVALID_ARGUMENT', `data directory ${path} contains no store data`);
+  const target = found.next ?? next;
+  const dataDir = dataDirOf(path, found, target);
+  const failures: unknown[] = [];
+  // Open BEFORE writing anything, so that a directory that is in use or corrupt stays untouched.
+  const opened = await DiskStorage.open(dataDir, { type: 'joining' }, (error) => failures.push(error));
+  try {
+    // The database lock is held. From here on, a starting store reports an interrupted recovery.
+    await replaceIdentityFile(path, { ...found, next: target });
+    await change(opened, target);
+    await opened.storage.reidentify(target);
+  } finally {
+    await opened.storage.close();
+  }
+  if (failures.length > 0) throw failures[0];
+  await replaceIdentityFile(path, { clusterId: target.clusterId, nodeId: target.nodeId, nodeUuid: target.nodeUuid, format: 1, state: 'ready' });
+  return target;
+}
+
+async function recover(opened: OpenedStorage, identity: Identity, options: RecoverOptions): Promise<RecoveryReport> {
   const { storage, hardState, appliedIndex } = opened;
   const replica = new Replica(opened.state, () => undefined);
   applyAll(replica, opened);
@@ -85,8 +118,8 @@ async function recover(opened: Opened, identity: Identity, options: RecoverOptio
   };
 }
 
-/** Everything that is in the log: the majority that could say what of it is committed is gone. */
-function applyAll(replica: Replica, { storage, appliedIndex }: Opened): void {
+/** Applies the whole log, because no majority is left to decide which entries were committed. */
+function applyAll(replica: Replica, { storage, appliedIndex }: OpenedStorage): void {
   for (let index = appliedIndex + 1; index <= storage.lastIndex; index += 1) {
     const [entry] = storage.entries(index, index, 0);
     assert(entry !== undefined, 'the log has every entry up to its last');
@@ -96,33 +129,4 @@ function applyAll(replica: Replica, { storage, appliedIndex }: Opened): void {
       replica.applyConfChange(entry, change);
     } else if (entry.data.length > 0) replica.apply(entry);
   }
-}
-
-/**
- * Makes another node of a data directory, offline: `change` does what there is to do to its content, then it is the one of
- * `next`. Resolves with the identity it has now: the one that an earlier try had begun with, if that was cut short. Cut short
- * at any point it can be run again, and until it is done no store starts there; `change` may then find what it did itself.
- * Throws INVALID_ARGUMENT while a process has the directory or when there is nothing in it, DamageError as an opening does.
- */
-export async function reidentify(path: string, next: Identity, change: (opened: Opened, becomes: Identity) => Promise<void>): Promise<Identity> {
-  const quarantine = await readQuarantine(path);
-  if (quarantine !== undefined) throw new DamageError(`data directory ${path} is quarantined: ${quarantine.reason}`);
-  const found = await readIdentityFile(path);
-  if (found?.state !== 'ready') throw new SeqError('INVALID_ARGUMENT', `data directory ${path} holds no data of a store`);
-  const becomes = found.next ?? next;
-  const dataDir = dataDirOf(path, found, becomes);
-  const failures: unknown[] = [];
-  // Looked at BEFORE the first mark: what is in use, or damaged, stays as it is.
-  const opened = await LevelStorage.open(dataDir, { type: 'joining' }, (error) => failures.push(error));
-  try {
-    // Under the database's lock. From here on a start is told that the recovery was cut short.
-    await replaceIdentityFile(path, { ...found, next: becomes });
-    await change(opened, becomes);
-    await opened.storage.reidentify(becomes);
-  } finally {
-    await opened.storage.close();
-  }
-  if (failures.length > 0) throw failures[0];
-  await replaceIdentityFile(path, { clusterId: becomes.clusterId, nodeId: becomes.nodeId, nodeUuid: becomes.nodeUuid, format: 1, state: 'ready' });
-  return becomes;
 }

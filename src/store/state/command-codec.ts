@@ -20,16 +20,16 @@ import {
   versionToWire,
 } from '../../rpc/codec/model.js';
 import { Command as CommandMessage } from '../../rpc/gen/seqsvr/v1/log.js';
-import type { ReleasedRun as WireReleasedRun } from '../../rpc/gen/seqsvr/v1/store.js';
-import type { Command, Member, Motive, ReleasedRun } from './command.js';
+import type { ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.js';
+import type { Command, Member, AuditInfo, ReleasedRange } from './command.js';
 
 export function encodeCommand(command: Command): Uint8Array {
   return CommandMessage.encode({ command: toWire(command) }).finish();
 }
 
 /**
- * Throws PROTOCOL for a command that this program cannot read or does not know, INVALID_ARGUMENT for a level that it does not know: the node must
- * halt, for skipping would fork the state.
+ * Throws PROTOCOL for a malformed or unknown command, and INVALID_ARGUMENT for an unknown cluster level. The node must
+ * then halt, because skipping the entry would fork the state (allocation rule 28).
  */
 export function decodeCommand(bytes: Uint8Array): Command {
   const { command } = decodedFromLog(CommandMessage, bytes);
@@ -82,26 +82,26 @@ function toWire(command: Command): Wire {
     case 'drain':
     case 'reportDeath': {
       const { type, allocId, incarnation } = command;
-      return { $case: type, value: { allocId, incarnation, ...motiveToWire(command) } };
+      return { $case: type, value: { allocId, incarnation, ...auditInfoToWire(command) } };
     }
     case 'resume':
     case 'removeAlloc':
-      return { $case: command.type, value: { allocId: command.allocId, ...motiveToWire(command) } };
+      return { $case: command.type, value: { allocId: command.allocId, ...auditInfoToWire(command) } };
     case 'pin': {
       const { firstSection, sectionCount, isPinned } = command;
-      return { $case: 'pin', value: { firstSection, sectionCount, isPinned, ...motiveToWire(command) } };
+      return { $case: 'pin', value: { firstSection, sectionCount, isPinned, ...auditInfoToWire(command) } };
     }
     case 'setPolicy':
-      return { $case: 'setPolicy', value: { policy: policyToWire(command.policy), ...motiveToWire(command) } };
+      return { $case: 'setPolicy', value: { policy: policyToWire(command.policy), ...auditInfoToWire(command) } };
     case 'setLease':
-      return { $case: 'setLease', value: { lease: leaseTermsToWire(command.lease), ...motiveToWire(command) } };
+      return { $case: 'setLease', value: { lease: leaseTermsToWire(command.lease), ...auditInfoToWire(command) } };
     case 'settleWait':
       return { $case: 'settleWait', value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) } };
     case 'raiseLevel':
-      return { $case: 'raiseLevel', value: { level: command.level, ...motiveToWire(command) } };
+      return { $case: 'raiseLevel', value: { level: command.level, ...auditInfoToWire(command) } };
     case 'setSets': {
       const { basedOn, sets, isCopy } = command;
-      return { $case: 'setSets', value: { basedOn: BigInt(basedOn), sets: setMapToWire(sets), isCopy, ...motiveToWire(command) } };
+      return { $case: 'setSets', value: { basedOn: BigInt(basedOn), sets: setMapToWire(sets), isCopy, ...auditInfoToWire(command) } };
     }
     default:
       return unreachable(command);
@@ -147,18 +147,18 @@ function fromWire(wire: Wire): Command {
     }
     case 'drain':
     case 'reportDeath':
-      return { type: wire.$case, ...callerFromWire(wire.value), ...motiveFromWire(wire.value) };
+      return { type: wire.$case, ...callerFromWire(wire.value), ...auditInfoFromWire(wire.value) };
     case 'resume':
     case 'removeAlloc':
-      return { type: wire.$case, allocId: parseAllocId(wire.value.allocId), ...motiveFromWire(wire.value) };
+      return { type: wire.$case, allocId: parseAllocId(wire.value.allocId), ...auditInfoFromWire(wire.value) };
     case 'pin': {
       const { firstSection, sectionCount, isPinned } = wire.value;
-      return { type: 'pin', firstSection: toSectionId(firstSection), sectionCount, isPinned, ...motiveFromWire(wire.value) };
+      return { type: 'pin', firstSection: toSectionId(firstSection), sectionCount, isPinned, ...auditInfoFromWire(wire.value) };
     }
     case 'setPolicy':
-      return { type: 'setPolicy', policy: policyFromWire(wire.value.policy), ...motiveFromWire(wire.value) };
+      return { type: 'setPolicy', policy: policyFromWire(wire.value.policy), ...auditInfoFromWire(wire.value) };
     case 'setLease':
-      return { type: 'setLease', lease: leaseTermsFromWire(wire.value.lease), ...motiveFromWire(wire.value) };
+      return { type: 'setLease', lease: leaseTermsFromWire(wire.value.lease), ...auditInfoFromWire(wire.value) };
     case 'settleWait': {
       const { arbiterTerm, leaseNumber } = wire.value;
       return {
@@ -169,7 +169,7 @@ function fromWire(wire: Wire): Command {
     }
     case 'raiseLevel':
       requireKnownLevel(wire.value.level, 'the log');
-      return { type: 'raiseLevel', level: wire.value.level, ...motiveFromWire(wire.value) };
+      return { type: 'raiseLevel', level: wire.value.level, ...auditInfoFromWire(wire.value) };
     case 'setSets': {
       const { basedOn, sets, isCopy } = wire.value;
       return {
@@ -177,7 +177,7 @@ function fromWire(wire: Wire): Command {
         basedOn: numberFromWire(basedOn, 'set map version'),
         sets: setMapFromWire(sets),
         isCopy,
-        ...motiveFromWire(wire.value),
+        ...auditInfoFromWire(wire.value),
       };
     }
     default:
@@ -189,7 +189,12 @@ type DecisionCommand = Extract<Command, { type: 'assign' | 'planMove' }>;
 
 function decisionToWire(command: DecisionCommand) {
   const { arbiterTerm, basedOn, runs } = command;
-  return { arbiterTerm: BigInt(arbiterTerm), basedOn: versionToWire(basedOn), runs: runs.map((run) => ({ ...run })), ...motiveToWire(command) };
+  return {
+    arbiterTerm: BigInt(arbiterTerm),
+    basedOn: versionToWire(basedOn),
+    runs: runs.map((range) => ({ ...range })),
+    ...auditInfoToWire(command),
+  };
 }
 
 function decisionFromWire(wire: Extract<Wire, { $case: 'assign' }>['value']): Omit<DecisionCommand, 'type'> {
@@ -197,34 +202,34 @@ function decisionFromWire(wire: Extract<Wire, { $case: 'assign' }>['value']): Om
   return {
     arbiterTerm: numberFromWire(wire.arbiterTerm, 'arbiter term'),
     basedOn: versionFromWire(wire.basedOn),
-    runs: wire.runs.map((run) => ({ ...callerFromWire(run), firstSection: toSectionId(run.firstSection), sectionCount: run.sectionCount })),
-    ...motiveFromWire(wire),
+    runs: wire.runs.map((range) => ({ ...callerFromWire(range), firstSection: toSectionId(range.firstSection), sectionCount: range.sectionCount })),
+    ...auditInfoFromWire(wire),
   };
 }
 
-function motiveToWire({ reason, atMs }: Motive) {
+function auditInfoToWire({ reason, atMs }: AuditInfo) {
   return { reason, atUnixMs: BigInt(Math.floor(atMs)) };
 }
 
-function motiveFromWire({ reason, atUnixMs }: { readonly reason: string; readonly atUnixMs: bigint }): Motive {
+function auditInfoFromWire({ reason, atUnixMs }: { readonly reason: string; readonly atUnixMs: bigint }): AuditInfo {
   return { reason, atMs: numberFromWire(atUnixMs, 'time') };
 }
 
-function releasedToWire({ firstSection, sectionCount, epoch, trueMax, digest }: ReleasedRun) {
+function releasedToWire({ firstSection, sectionCount, epoch, trueMax, digest }: ReleasedRange) {
   return { firstSection, sectionCount, epoch: BigInt(epoch), trueMax, digest: digestToWire(digest) };
 }
 
-function releasedFromWire(run: WireReleasedRun): ReleasedRun {
+function releasedFromWire(range: WireReleasedRange): ReleasedRange {
   return {
-    firstSection: toSectionId(run.firstSection),
-    sectionCount: run.sectionCount,
-    epoch: epochFromWire(run.epoch),
-    trueMax: seqFromWire(run.trueMax),
-    ...optional('digest', digestFromWire(run.digest)),
+    firstSection: toSectionId(range.firstSection),
+    sectionCount: range.sectionCount,
+    epoch: epochFromWire(range.epoch),
+    trueMax: seqFromWire(range.trueMax),
+    ...optional('digest', digestFromWire(range.digest)),
   };
 }
 
-/** A message that an entry of the log carries. Throws PROTOCOL when the bytes are none. */
+/** Decodes the protobuf message in a log entry. Throws PROTOCOL if it is malformed. */
 export function decodedFromLog<Message>(type: { decode(bytes: Uint8Array): Message }, bytes: Uint8Array): Message {
   try {
     return type.decode(bytes);
@@ -233,7 +238,7 @@ export function decodedFromLog<Message>(type: { decode(bytes: Uint8Array): Messa
   }
 }
 
-/** Also the first window of every grant, so a 0 would grant nothing for ever. */
+/** `raiseBy` is also the first window of every grant, so 0 would never grant a number. */
 function raiseByFromWire(value: bigint): bigint {
   const raiseBy = seqFromWire(value);
   if (raiseBy < 1n) throw new SeqError('PROTOCOL', `raiseBy must be at least 1, got ${raiseBy}`);

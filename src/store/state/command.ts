@@ -5,13 +5,13 @@ import type { Policy } from '../../model/policy.js';
 import type { SetMap } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
 
-/** Who asks: an AllocSvr, and which run of it. */
+/** One incarnation of an AllocSvr. */
 export interface Caller {
   readonly allocId: AllocId;
   readonly incarnation: Incarnation;
 }
 
-export interface AssignedRun extends Caller {
+export interface AssignedRange extends Caller {
   readonly firstSection: SectionId;
   readonly sectionCount: number;
 }
@@ -20,18 +20,18 @@ export interface AssignedRun extends Caller {
 export interface RaiseItem {
   readonly section: SectionId;
   readonly epoch: Epoch;
-  /** The wanted maxSeq; what is already there or above stays. */
+  /** The requested maxSeq. A higher maxSeq is left unchanged. */
   readonly to: Seq;
 }
 
 /** Neighbouring sections of one epoch with one true maximum. */
-export interface ReleasedRun {
+export interface ReleasedRange {
   readonly firstSection: SectionId;
   readonly sectionCount: number;
   readonly epoch: Epoch;
   /** base <= trueMax <= maxSeq. */
   readonly trueMax: Seq;
-  /** SHA-256 of the counters, 64 hex digits, of one section alone; absent: there is nothing to hand over. */
+  /** The SHA-256 of the counters as 64 hex digits, valid only for a single section. Absent without a handoff. */
   readonly digest?: string;
 }
 
@@ -43,23 +43,23 @@ export interface Member {
   readonly address: string;
 }
 
-/** For the audit trail. */
-export interface Motive {
-  /** Who wants it and why, for whoever reads the history. */
+/** The fields of a command that go into the audit trail. */
+export interface AuditInfo {
+  /** A human-readable explanation of who requested the command and why. */
   readonly reason: string;
-  /** By the wall clock of who proposed it, in ms since 1970; nothing is decided by it. */
+  /** Unix time on the proposer's wall clock. It affects only the audit trail. */
   readonly atMs: number;
 }
 
-/** Guards of everything that the arbiter decides: refused unless both still hold when the entry is applied. */
-interface Decision extends Motive {
+/** An arbiter's decision. It is refused unless its term and version are still current when it is applied. */
+interface Decision extends AuditInfo {
   /** The term of the leader that decided; it must be the term of the entry. */
   readonly arbiterTerm: number;
   readonly basedOn: Version;
-  readonly runs: readonly AssignedRun[];
+  readonly runs: readonly AssignedRange[];
 }
 
-/** What the Raft log carries. */
+/** The payload of a normal Raft log entry. */
 export type Command =
   | {
       readonly type: 'init';
@@ -68,9 +68,9 @@ export type Command =
       readonly geometry: Geometry;
       readonly lease: LeaseTerms;
       readonly raiseBy: bigint;
-      /** Every member, each with the data directory that speaks for it from now on. */
+      /** The initial members, each bound to its data directory from now on. */
       readonly members: readonly Member[];
-      /** The level that the cluster begins at: one that all founders know. */
+      /** The initial cluster level, which all initial members support. */
       readonly level: number;
     }
   | ({ readonly type: 'member' } & Member)
@@ -78,21 +78,21 @@ export type Command =
   | ({ readonly type: 'assign' } & Decision)
   | ({ readonly type: 'raise'; readonly raises: readonly RaiseItem[] } & Caller)
   | ({ readonly type: 'planMove' } & Decision)
-  | ({ readonly type: 'release'; readonly generation: number; readonly releases: readonly ReleasedRun[] } & Caller)
-  | ({ readonly type: 'drain' } & Caller & Motive)
-  /** The newest run of a draining AllocSvr may be given sections again. */
-  | ({ readonly type: 'resume'; readonly allocId: AllocId } & Motive)
-  /** Its own parent saw this run end: nothing of it has to be waited for. */
-  | ({ readonly type: 'reportDeath' } & Caller & Motive)
-  /** Out of the set until it registers anew; its lease is waited out. */
-  | ({ readonly type: 'removeAlloc'; readonly allocId: AllocId } & Motive)
-  /** The arbiter does not move these sections to spread the load, or does again. */
-  | ({ readonly type: 'pin'; readonly firstSection: SectionId; readonly sectionCount: number; readonly isPinned: boolean } & Motive)
-  | ({ readonly type: 'setPolicy'; readonly policy: Policy } & Motive)
-  | ({ readonly type: 'setLease'; readonly lease: LeaseTerms } & Motive)
-  /** A leader has waited one former wait since lease `leaseNumber` was set, under `arbiterTerm`: the wait may follow the lease. */
+  | ({ readonly type: 'release'; readonly generation: number; readonly releases: readonly ReleasedRange[] } & Caller)
+  | ({ readonly type: 'drain' } & Caller & AuditInfo)
+  /** Lets the current incarnation of a draining AllocSvr receive sections again. */
+  | ({ readonly type: 'resume'; readonly allocId: AllocId } & AuditInfo)
+  /** The parent process saw this incarnation exit, so the arbiter need not wait for its lease. */
+  | ({ readonly type: 'reportDeath' } & Caller & AuditInfo)
+  /** Removes an AllocSvr until it registers again. The arbiter still waits for its lease to expire. */
+  | ({ readonly type: 'removeAlloc'; readonly allocId: AllocId } & AuditInfo)
+  /** Excludes sections from rebalancing, or includes them again. */
+  | ({ readonly type: 'pin'; readonly firstSection: SectionId; readonly sectionCount: number; readonly isPinned: boolean } & AuditInfo)
+  | ({ readonly type: 'setPolicy'; readonly policy: Policy } & AuditInfo)
+  | ({ readonly type: 'setLease'; readonly lease: LeaseTerms } & AuditInfo)
+  /** Shortens the wait to fit lease `leaseNumber`, after the leader of `arbiterTerm` has waited out the old wait. */
   | { readonly type: 'settleWait'; readonly arbiterTerm: number; readonly leaseNumber: number }
-  /** From this entry on the cluster may write what `level` brings (model/cluster-level.ts). */
-  | ({ readonly type: 'raiseLevel'; readonly level: number } & Motive)
-  /** Compare-and-set, in the home set; `isCopy`: what the home set decided, and any newer version is taken. */
-  | ({ readonly type: 'setSets'; readonly basedOn: number; readonly sets: SetMap; readonly isCopy: boolean } & Motive);
+  /** Enables the formats of a cluster level from this entry on (model/cluster-level.ts). */
+  | ({ readonly type: 'raiseLevel'; readonly level: number } & AuditInfo)
+  /** Changes the set map by compare-and-set in the home set. With `isCopy`, another set accepts any newer version. */
+  | ({ readonly type: 'setSets'; readonly basedOn: number; readonly sets: SetMap; readonly isCopy: boolean } & AuditInfo);

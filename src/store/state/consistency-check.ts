@@ -1,33 +1,46 @@
 import { majorityOf } from '../../raft/quorum.js';
 import type { Index, NodeId } from '../../raft/types.js';
 
-/** What was heard of each member and kept until this node has come to the same place. */
-const HEARD_PER_MEMBER_MAX = 4;
+/** The number of log entries between two checkpoints. */
+export const CHECKPOINT_EVERY = 100;
+/** The number of recent local checkpoints kept for comparison. */
+const CHECKPOINTS_MAX = 64;
+
+/** Checkpoints kept per member, so that this node can compare them once it reaches their index. */
+const REPORTS_PER_MEMBER_MAX = 4;
+
+/** The running hash of the state after the entry at `index`, a multiple of CHECKPOINT_EVERY. */
+export interface Checkpoint {
+  readonly index: Index;
+  readonly stateHash: string;
+}
 
 /**
- * agrees: nobody who spoke of the same places has another state. differs: somebody has, and it is not clear who is wrong.
- * alone: a majority of the voters has one state at one place, and this node has another: it is the odd one.
+ * The result of comparing state hashes.
+ * - `agrees`: no member reported a different hash for the same index.
+ * - `differs`: a member reported a different hash, but it is unclear which side is wrong.
+ * - `alone`: a majority of the voters agrees on a different hash, so this node is wrong.
  */
-export type Verdict =
+export type ConsistencyResult =
   | { readonly type: 'agrees' }
   | { readonly type: 'differs'; readonly from: NodeId; readonly index: number }
   | { readonly type: 'alone'; readonly index: number };
 
-/** Compares the state hashes that members tell with this node's own, place by place (invariant 6). */
+/** Compares the state hashes that members report with this node's hashes at the same indexes. */
 export class Divergence {
-  readonly #heard = new Map<NodeId, readonly Checkpoint[]>();
+  readonly #reported = new Map<NodeId, readonly Checkpoint[]>();
 
-  note(from: NodeId, checkpoint: Checkpoint): void {
-    const known = (this.#heard.get(from) ?? []).filter(({ index }) => index !== checkpoint.index);
-    this.#heard.set(from, [...known, checkpoint].slice(-HEARD_PER_MEMBER_MAX));
+  record(from: NodeId, checkpoint: Checkpoint): void {
+    const known = (this.#reported.get(from) ?? []).filter(({ index }) => index !== checkpoint.index);
+    this.#reported.set(from, [...known, checkpoint].slice(-REPORTS_PER_MEMBER_MAX));
   }
 
-  /** `ownHashAt`: undefined where this node has not been, or no longer knows. Forgets who is no voter any more. */
-  verdict(voters: readonly NodeId[], ownHashAt: (index: number) => string | undefined): Verdict {
-    for (const id of this.#heard.keys()) if (!voters.includes(id)) this.#heard.delete(id);
+  /** Also drops the reports of non-voters. `ownHashAt` returns `undefined` for a future or forgotten index. */
+  check(voters: readonly NodeId[], ownHashAt: (index: number) => string | undefined): ConsistencyResult {
+    for (const id of this.#reported.keys()) if (!voters.includes(id)) this.#reported.delete(id);
     const others = new Map<string, number>();
-    let differs: Verdict | undefined;
-    for (const [from, checkpoints] of this.#heard) {
+    let differs: ConsistencyResult | undefined;
+    for (const [from, checkpoints] of this.#reported) {
       for (const { index, stateHash } of checkpoints) {
         const own = ownHashAt(index);
         if (own === undefined || own === stateHash) continue;
@@ -42,28 +55,17 @@ export class Divergence {
   }
 }
 
-/** Between two places in the log at which all replicas note their hash. */
-export const CHECKPOINT_EVERY = 100;
-/** Kept to be compared with what others say; older ones are forgotten. */
-const CHECKPOINTS_MAX = 64;
-
-/** The running hash of the state after the entry at `index`, a multiple of CHECKPOINT_EVERY. */
-export interface Checkpoint {
-  readonly index: Index;
-  readonly stateHash: string;
-}
-
-/** The state hashes of one replica at places that are the same for all of them. */
+/** One replica's state hashes at the indexes where all replicas take a checkpoint. */
 export class Checkpoints {
   readonly #hashes = new Map<Index, string>();
   #lastIndex: Index | undefined;
 
-  /** An entry was applied: the hash before it and after it. Those between the last one and it changed nothing (no-ops). */
+  /** Records the hashes before and after an applied entry. Indexes skipped since the last call were no-ops. */
   add(index: Index, { before, after }: { readonly before: string; readonly after: string }): void {
-    const place = index - (index % CHECKPOINT_EVERY);
-    // What came before this run of the process, or before a snapshot, is not known.
-    if (place === index) this.#set(place, after);
-    else if (this.#lastIndex !== undefined && this.#lastIndex < place) this.#set(place, before);
+    const checkpointIndex = index - (index % CHECKPOINT_EVERY);
+    // Hashes from before a restart or a snapshot are unknown.
+    if (checkpointIndex === index) this.#set(checkpointIndex, after);
+    else if (this.#lastIndex !== undefined && this.#lastIndex < checkpointIndex) this.#set(checkpointIndex, before);
     this.#lastIndex = index;
   }
 

@@ -7,25 +7,25 @@ import type { Member } from './command.js';
 import { bumpVersion, type Refusal, refuse, type Result } from './result.js';
 import type { StoreState } from './state.js';
 
-/** What a change of the Raft members means for the member table. */
+/** The effect of a Raft membership change on the member table. */
 export type MembershipChange =
-  /** A learner comes; with `replacesId` it is to take that member's place once it has caught up. */
+  /** Adds a learner. With `replacesId`, it replaces that member once it has caught up. */
   | { readonly type: 'add'; readonly member: Member; readonly wantsVote: boolean; readonly replacesId: number | undefined }
   | { readonly type: 'promote'; readonly id: number }
   | { readonly type: 'remove'; readonly id: number }
-  /** Joint: `id` votes, and `oldId` leaves. */
+  /** Promotes `id` and removes `oldId` through a joint configuration. */
   | { readonly type: 'replace'; readonly id: number; readonly oldId: number }
-  /** The joint configuration is left. */
+  /** Leaves the joint configuration. */
   | { readonly type: 'leave' };
 
 type ChangeOf<Type extends MembershipChange['type']> = Extract<MembershipChange, { type: Type }>;
 
-/** The change as Raft takes it: its members and, for the table, the rest, in one entry. */
+/** Builds one Raft change that updates both the configuration and, through its context, the member table. */
 export function confChangeOf(change: Exclude<MembershipChange, { type: 'leave' }>): ConfChange {
   return { transition: 'auto', steps: stepsOf(change), context: ChangeMessage.encode({ change: toWire(change) }).finish() };
 }
 
-/** Throws PROTOCOL for a change that this program cannot read or does not know: the node must halt, for skipping would fork the state. */
+/** Throws PROTOCOL for a malformed or unknown change. The node must then halt (allocation rule 28). */
 export function membershipChangeFrom({ context, steps }: ConfChange): MembershipChange {
   if (context.length === 0 && steps.length === 0) return { type: 'leave' };
   const { change } = decodedFromLog(ChangeMessage, context);
@@ -33,7 +33,7 @@ export function membershipChangeFrom({ context, steps }: ConfChange): Membership
   return fromWire(change);
 }
 
-/** As state-machine.ts:apply, for the member table. What it refuses changes neither the table nor Raft's members. */
+/** Applies a committed change deterministically. A refusal leaves the member table and Raft's members unchanged. */
 export function applyMembershipChange(state: StoreState, change: MembershipChange): Result {
   const refusal = refuseMembershipChange(state, change);
   if (refusal !== undefined) return refusal;
@@ -59,12 +59,12 @@ export function applyMembershipChange(state: StoreState, change: MembershipChang
     default:
       return unreachable(change);
   }
-  // The table that clients get lists the stores.
+  // The routing table lists the stores.
   bumpVersion(state);
   return { type: 'done' };
 }
 
-/** Why a change cannot be made to this table; undefined: it can. For the state machine, and for whoever is about to propose it. */
+/** Returns the refusal for an invalid change, or `undefined`. The leader also calls this before proposing. */
 export function refuseMembershipChange(state: StoreState, change: MembershipChange): Refusal | undefined {
   if (state.cluster === undefined) return refuse('UNAVAILABLE', 'the cluster is not initialised');
   if (change.type === 'leave') return undefined;
@@ -77,15 +77,15 @@ export function refuseMembershipChange(state: StoreState, change: MembershipChan
 function refuseAdd(state: StoreState, { member, replacesId }: ChangeOf<'add'>): Refusal | undefined {
   const { id, name, nodeUuid, peerAddress, address } = member;
   if (state.wasMember({ id, nodeUuid }))
-    return refuse('INVALID_ARGUMENT', `node ${id} (${nodeUuid}) was a member and never is one again: it needs a new data directory`);
+    return refuse('INVALID_ARGUMENT', `node ${id} (${nodeUuid}) was removed and cannot rejoin: it needs a new data directory`);
   const replaced = replacesId === undefined ? undefined : state.member(replacesId);
   if (replacesId !== undefined && replaced === undefined) return refuse('INVALID_ARGUMENT', `there is no member ${replacesId} to replace`);
   for (const other of state.members) {
-    if (other.id === id) return refuse('INVALID_ARGUMENT', `node id ${id} is that of member ${other.name}`);
-    if (other.nodeUuid === nodeUuid) return refuse('INVALID_ARGUMENT', `data directory ${nodeUuid} is that of member ${other.name}`);
+    if (other.id === id) return refuse('INVALID_ARGUMENT', `node id ${id} belongs to member ${other.name}`);
+    if (other.nodeUuid === nodeUuid) return refuse('INVALID_ARGUMENT', `data directory ${nodeUuid} belongs to member ${other.name}`);
     if (replacesId !== undefined && other.replacesId === replacesId)
       return refuse('INVALID_ARGUMENT', `${other.name} (node ${other.id}) is replacing node ${replacesId} already; remove it first`);
-    // Who takes a place may have its name and its addresses: then it is the same machine with a new directory.
+    // A replacement may reuse the name and addresses, as when a machine gets a new data directory.
     if (other === replaced) continue;
     if (other.name === name) return refuse('INVALID_ARGUMENT', `a member is called ${name} already`);
     if (other.peerAddress === peerAddress || other.address === address)
@@ -96,7 +96,7 @@ function refuseAdd(state: StoreState, { member, replacesId }: ChangeOf<'add'>): 
 
 function memberOf(state: StoreState, id: number) {
   const member = state.member(id);
-  assert(member !== undefined, 'a change of a member that is not there was refused');
+  assert(member !== undefined, 'a change of an unknown member was refused earlier');
   return member;
 }
 

@@ -4,7 +4,7 @@ import type { ConfChange } from '../../raft/conf-change.js';
 import type { StateMachine, StateWrite } from '../../raft/driver/ports.js';
 import type { Entry, EntryId } from '../../raft/types.js';
 import { StateSnapshot } from '../../rpc/gen/seqsvr/v1/log.js';
-import { DamageError } from '../storage/errors.js';
+import { CorruptionError } from '../storage/errors.js';
 import { decodeCommand } from './command-codec.js';
 import type { Command } from './command.js';
 import { Checkpoints } from './consistency-check.js';
@@ -13,21 +13,21 @@ import { recordOf, stateFrom } from './records.js';
 import { apply, type Result } from './state-machine.js';
 import type { StoreState } from './state.js';
 
-/** Where the running hash is kept, beside the state's own keys. */
+/** The key of the running hash, which is stored with the state's records. */
 const HASH_KEY = 'hash';
 
-/** One applied entry, for whoever must act on it (never for deciding what apply does). */
+/** Notifies observers of an applied entry. Observers must not influence the state machine. */
 export type AppliedEntry =
   | { readonly type: 'command'; readonly command: Command; readonly result: Result }
   | { readonly type: 'membership'; readonly change: MembershipChange; readonly result: Result }
-  /** A snapshot took the place of the whole state. */
+  /** A snapshot replaced the whole state. */
   | { readonly type: 'restored' };
 
 /**
- * The state machine of one node: applies entries to the state in memory and collects what the disk must get.
+ * One node's copy of the state machine. It applies entries in memory and collects the writes for the disk.
  *
- * The running hash covers every entry applied and every record it changed, so replicas that applied the same index
- * and hold the same hash hold the same state (invariant 6).
+ * The running hash covers every applied entry and every record that it changed. Replicas with the same hash at the same
+ * index therefore have the same state.
  */
 export class Replica implements StateMachine<Result> {
   readonly checkpoints = new Checkpoints();
@@ -36,7 +36,7 @@ export class Replica implements StateMachine<Result> {
   #writes = new Map<string, Uint8Array | undefined>();
   readonly #onApplied: (applied: AppliedEntry) => void;
 
-  /** `records` is what the disk has, without their prefix. */
+  /** `records` are the state records from disk, without their key prefix. */
   constructor(records: ReadonlyMap<string, Uint8Array>, onApplied: (applied: AppliedEntry) => void) {
     const { state, hash } = parse(records);
     this.#state = state;
@@ -44,7 +44,7 @@ export class Replica implements StateMachine<Result> {
     this.#onApplied = onApplied;
   }
 
-  /** Another object after a snapshot was installed: hold on to the replica, not to this. */
+  /** Installing a snapshot replaces this object, so callers must not keep a reference to it. */
   get state(): StoreState {
     return this.#state;
   }
@@ -54,28 +54,28 @@ export class Replica implements StateMachine<Result> {
     return this.#hash;
   }
 
-  /** Throws for an entry that this version cannot read: the node must halt, for skipping it would fork the state. */
+  /** Throws for an entry that this version cannot read. The node must then halt (allocation rule 28). */
   apply(entry: Entry): Result {
     const command = decodeCommand(entry.data);
     const result = apply(this.#state, command, entry.term);
-    this.#note(entry);
+    this.#recordChanges(entry);
     this.#onApplied({ type: 'command', command, result });
     return result;
   }
 
-  /** The member table changes with the members of the Raft group, at the same place in the log. */
+  /** Changes the member table at the same log index as Raft's configuration. */
   applyConfChange(entry: Entry, confChange: ConfChange): { readonly result: Result; readonly isAccepted: boolean } {
     const change = membershipChangeFrom(confChange);
     const result = applyMembershipChange(this.#state, change);
-    this.#note(entry);
+    this.#recordChanges(entry);
     this.#onApplied({ type: 'membership', change, result });
     return { result, isAccepted: result.type !== 'refused' };
   }
 
-  /** Offline only: changes the state by hand, as if an entry at this place had. */
+  /** Changes the state as if an entry at position `at` had been applied. Only for offline tools. */
   amend<Value>(at: EntryId, change: (state: StoreState) => Value): Value {
     const value = change(this.#state);
-    this.#note(at);
+    this.#recordChanges(at);
     return value;
   }
 
@@ -96,12 +96,12 @@ export class Replica implements StateMachine<Result> {
     try {
       snapshot = StateSnapshot.decode(data);
     } catch (error) {
-      // What protobuf throws for bytes that are none. Anything else is a bug.
+      // The protobuf decoder throws these errors for malformed input. Any other error is a bug.
       if (error instanceof Error && (error.name === 'Error' || error instanceof RangeError)) return undefined;
       throw error;
     }
     const records = new Map(snapshot.records.map(({ key, value }) => [key, value]));
-    return records.size === snapshot.records.length && canBeState(records) ? records : undefined;
+    return records.size === snapshot.records.length && isValidState(records) ? records : undefined;
   }
 
   restore(records: ReadonlyMap<string, Uint8Array>): void {
@@ -113,7 +113,7 @@ export class Replica implements StateMachine<Result> {
     this.#onApplied({ type: 'restored' });
   }
 
-  #note(entry: EntryId): void {
+  #recordChanges(entry: EntryId): void {
     const writes = this.#state.takeTouched().map((key) => recordOf(this.#state, key));
     const before = this.#hash;
     this.#hash = nextHash(before, entry, writes);
@@ -132,16 +132,16 @@ function parse(records: ReadonlyMap<string, Uint8Array>): Parsed {
   const own = new Map(records);
   const hash = own.get(HASH_KEY);
   own.delete(HASH_KEY);
-  if (hash === undefined && own.size > 0) throw new DamageError('the state has lost its hash');
+  if (hash === undefined && own.size > 0) throw new CorruptionError('the state has lost its hash');
   return { state: stateFrom(own), hash: hash === undefined ? '' : Buffer.from(hash).toString('hex') };
 }
 
-function canBeState(records: ReadonlyMap<string, Uint8Array>): boolean {
+function isValidState(records: ReadonlyMap<string, Uint8Array>): boolean {
   try {
     parse(records);
     return true;
   } catch (error) {
-    if (error instanceof DamageError || error instanceof UnknownLevelError) return false;
+    if (error instanceof CorruptionError || error instanceof UnknownLevelError) return false;
     throw error;
   }
 }
@@ -156,6 +156,6 @@ function nextHash(before: string, { index, term }: EntryId, writes: readonly Sta
 }
 
 function bufferOf(value: Uint8Array | undefined): Buffer {
-  if (value === undefined) throw new DamageError('a record of the state is missing');
+  if (value === undefined) throw new CorruptionError('a record of the state is missing');
   return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
 }

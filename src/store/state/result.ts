@@ -2,10 +2,10 @@ import { assert } from '../../base/assert.js';
 import { type ErrorCode, SeqError } from '../../base/errors.js';
 import type { Seq } from '../../model/ids.js';
 import type { Version } from '../../model/version.js';
-import type { Motive } from './command.js';
+import type { AuditInfo } from './command.js';
 import { AUDIT_MAX, type StoreState } from './state.js';
 
-/** What one section's raise became. */
+/** The outcome of one section's raise. */
 export type RaiseOutcome = { readonly type: 'raised'; readonly maxSeq: Seq } | Refusal;
 
 /** The entry changed nothing. */
@@ -17,7 +17,7 @@ export interface Refusal {
   readonly superseded?: true;
 }
 
-/** What an applied command came to. */
+/** The outcome of an applied command. */
 export type Result =
   | { readonly type: 'done' }
   | { readonly type: 'raises'; readonly outcomes: readonly RaiseOutcome[] }
@@ -25,14 +25,17 @@ export type Result =
   | { readonly type: 'released'; readonly releasedCount: number; readonly refusedCount: number }
   | Refusal;
 
-/** Longer reasons are cut: the audit trail is kept in memory by every replica. */
+/** Longer reasons are truncated, because every replica keeps the audit trail in memory. */
 const REASON_MAX = 300;
+
+/** Consecutive parts of a plan count as one decision if they are at most this far apart. */
+const PLAN_GAP_MAX_MS = 60_000;
 
 export function refuse(code: ErrorCode, why: string): Refusal {
   return { type: 'refused', code, why };
 }
 
-/** Refuses an incarnation that is over. AllocSvrs of 0.1.0 recognise this refusal only by the first word of its text. */
+/** Refuses a superseded incarnation. AllocSvrs of 0.1.0 recognise this refusal only by the first word of its text. */
 export function refuseSuperseded(why: string): Refusal {
   return { ...refuse('NOT_OWNER', `superseded: ${why}`), superseded: true };
 }
@@ -42,29 +45,27 @@ export function refusalError({ code, why, superseded }: Refusal): SeqError {
   return new SeqError(code, why, { definite: true, superseded: superseded === true });
 }
 
-/** Whatever clients see has changed. */
+/** Increments the routing version. Call this after any change that is visible to clients. */
 export function bumpVersion(state: StoreState): void {
   const { cluster } = state;
-  assert(cluster !== undefined, 'the version begins with the cluster');
+  assert(cluster !== undefined, 'a version exists once the cluster is initialised');
   state.setCluster({ ...cluster, version: { generation: cluster.version.generation, value: cluster.version.value + 1 } });
 }
 
-/** Parts of one plan that follow each other within so many ms are one decision. */
-const PART_AFTER_MS = 60_000;
-
 /**
- * Puts a decision into the audit trail; call it after everything else that the entry changes. From level 1 on the parts of a plan that moves sections are one
- * line of it: 0.1.0 writes a line for each, and all replicas must write the same.
+ * Adds a decision to the audit trail. Call this after all other changes of the entry. From cluster level 1 on, the
+ * parts of a move plan are merged into one audit entry. At cluster level 0 they stay separate, because 0.1.0 does not
+ * merge them and all replicas must agree.
  */
-export function noteAudit(
+export function recordAudit(
   state: StoreState,
-  { kind, reason, atMs, term, sectionCount = 0 }: Motive & { readonly kind: string; readonly term: number; readonly sectionCount?: number },
+  { kind, reason, atMs, term, sectionCount = 0 }: AuditInfo & { readonly kind: string; readonly term: number; readonly sectionCount?: number },
 ): void {
   const { cluster } = state;
-  assert(cluster !== undefined, 'decisions begin with the cluster');
-  const before = state.level > 0 ? state.auditIn(cluster.auditCount % AUDIT_MAX) : undefined;
+  assert(cluster !== undefined, 'decisions are made once the cluster is initialised');
+  const before = state.level > 0 ? state.auditAt(cluster.auditCount % AUDIT_MAX) : undefined;
   const isPart = kind === 'planMove' && before?.kind === kind && before.reason === reason.slice(0, REASON_MAX) && before.term === term;
-  if (before !== undefined && isPart && atMs - before.atMs <= PART_AFTER_MS) {
+  if (before !== undefined && isPart && atMs - before.atMs <= PLAN_GAP_MAX_MS) {
     return state.setAudit({ ...before, atMs, sectionCount: before.sectionCount + sectionCount, version: cluster.version });
   }
   const number = cluster.auditCount + 1;

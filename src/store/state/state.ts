@@ -1,121 +1,98 @@
 import { assert } from '../../base/assert.js';
 import { optional } from '../../base/errors.js';
 import { type Geometry, sectionCountOf } from '../../model/geometry.js';
-import { type AllocId, type Epoch, type Incarnation, NO_SEQ, type SectionId, type Seq, toEpoch, toSectionId } from '../../model/ids.js';
+import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../../model/ids.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
-import type { RoutingTable, SectionRun, StoreEndpoint } from '../../model/routing.js';
+import type { RoutingTable, SectionRange, StoreEndpoint } from '../../model/routing.js';
 import type { SetMap } from '../../model/sets.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
-import { collectRuns, type Handoff, type IncomingRun, isSameHandoff, type WindowRun } from '../../model/window.js';
+import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
 import type { Caller, Member } from './command.js';
+import { type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
 
-/** Neighbouring sections that are stored in one record: a raise writes one block, a failover few. */
+export type { Section } from './section-table.js';
+
+/** Neighbouring sections share one record, so that a raise writes one block and a failover only a few. */
 export const SECTIONS_PER_BLOCK = 64;
 
-/** What is fixed at bootstrap, and the version of everything that clients see. */
+/** The size of the audit trail, a ring buffer indexed by decision number. */
+export const AUDIT_MAX = 500;
+
+/** Maximum former members remembered. An older one that connects gets no reply instead of a notice of its removal. */
+const REMOVED_MAX = 1_000;
+
+/** Maximum predecessor clusters remembered. A client that missed more restores treats this cluster as foreign. */
+const LINEAGE_MAX = 16;
+
+/** The key of the cluster level's record, which does not exist at cluster level 0. */
+export const LEVEL_KEY = 'level';
+
+/** The cluster's identity, settings and routing version. */
 export interface Cluster {
   readonly clusterId: string;
   readonly geometry: Geometry;
   readonly lease: LeaseTerms;
-  /** How often the lease was changed. */
+  /** The number of times that the lease terms have changed. */
   readonly leaseNumber: number;
-  /** How long the arbiter waits, in ms. Never less than the lease needs; more for a while after it was lowered. */
+  /** How long the arbiter waits for a lease to expire. It is temporarily longer after the lease was shortened. */
   readonly waitMs: number;
   readonly policy: Policy;
   readonly sets: SetMap;
-  /** Decisions ever made. */
+  /** The total number of audited decisions. */
   readonly auditCount: number;
-  /** Default lift of one raise, and the first window of every grant. At least 1. */
+  /** The default size of a raise, and the first window of every grant. At least 1. */
   readonly raiseBy: bigint;
   readonly version: Version;
 }
 
-/** A value; sections that were treated alike share one. Invariant: base <= maxSeq. */
-export interface Section {
-  /** Undefined while nobody owns it. */
-  readonly owner: Caller | undefined;
-  /** Counts its owners. 0: it never had one. */
-  readonly epoch: Epoch;
-  readonly base: Seq;
-  readonly maxSeq: Seq;
-  /** Where a planned move takes it once the owner has released it. */
-  readonly next: Caller | undefined;
-  /** What the epoch that ended last left behind: for the next epoch only, and gone after it. */
-  readonly handoff: Handoff | undefined;
-  /** Whoever owns it, it is not moved to spread the load. */
-  readonly isPinned: boolean;
-}
-
 export interface Alloc {
   readonly id: AllocId;
-  /** Its newest run; all former ones are superseded. */
+  /** The current incarnation, which supersedes all earlier ones. */
   readonly incarnation: Incarnation;
   readonly address: string;
   readonly zone: string;
-  /** Superseded runs, newest first; only the last few. */
+  /** The last few superseded incarnations, newest first. */
   readonly former: readonly Incarnation[];
-  /** Of the newest run. draining: it gets no further sections; gone: it is dead, or was taken out. */
+  /** A `draining` incarnation receives no more sections. A `gone` incarnation has died or was removed. */
   readonly state: 'joined' | 'draining' | 'gone';
-  /** Runs that their own parent saw end, newest first; only the last few. */
+  /** The last few incarnations whose parent process reported their exit, newest first. */
   readonly dead: readonly Incarnation[];
 }
 
-/** One decision, for people. */
+/** One decision in the audit trail. */
 export interface AuditEntry {
-  /** Counts all decisions from 1. */
+  /** Decisions are numbered from 1. */
   readonly number: number;
-  /** By the wall clock of who proposed it, in ms since 1970. */
+  /** Unix time on the proposer's wall clock. */
   readonly atMs: number;
   readonly term: number;
   readonly kind: string;
   readonly reason: string;
-  /** Sections that it changed. */
+  /** The number of sections that the decision changed. */
   readonly sectionCount: number;
   readonly version: Version;
 }
 
-/** Decisions that are remembered: each is kept in the place of its number. */
-export const AUDIT_MAX = 500;
-
-/** A member as the group knows it; which of them vote is Raft's own to say. */
+/** A row of the member table. Raft's configuration determines which members vote. */
 export interface MemberEntry extends Member {
   /** A learner that the leader makes a voter once it has caught up. */
   readonly wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. */
   readonly replacesId: number | undefined;
-  /** A voter until the joint configuration is left. */
+  /** The member is removed when the joint configuration is left. */
   readonly isLeaving: boolean;
 }
 
-/** Whose data directory never counts again. */
+/** A former member, whose id and data directory can never rejoin. */
 export interface RemovedMember {
   readonly id: number;
   readonly nodeUuid: string;
 }
 
-/** Former members that are remembered, to tell them; whoever is older gets no answer instead of that one. */
-const REMOVED_MAX = 1_000;
-
-/** Restores that are remembered: a client that was away for longer is one of another cluster. */
-const LINEAGE_MAX = 16;
-
-/** The record that a state of level 0 does not have. */
-export const LEVEL_KEY = 'level';
-
-const UNTOUCHED: Section = {
-  owner: undefined,
-  epoch: toEpoch(0),
-  base: NO_SEQ,
-  maxSeq: NO_SEQ,
-  next: undefined,
-  handoff: undefined,
-  isPinned: false,
-};
-
 /**
- * The replicated state of a set, in memory. Changed only by apply (state-machine.ts), in log order; everything that
- * it touched is noted, so that the disk gets the same.
+ * The replicated state of a set, in memory. Only the state machine changes it, in log order. It tracks the keys of the
+ * changed records, so that they can be written to disk.
  */
 export class StoreState {
   #cluster: Cluster | undefined;
@@ -124,7 +101,7 @@ export class StoreState {
   readonly #allocs = new Map<AllocId, Alloc>();
   readonly #members = new Map<number, MemberEntry>();
   #removed: readonly RemovedMember[] = [];
-  #sections: Section[] = [];
+  #sections = new SectionTable(0);
   readonly #audit = new Map<number, AuditEntry>();
   readonly #touched = new Set<string>();
   #table: RoutingTable | undefined;
@@ -137,7 +114,7 @@ export class StoreState {
     return this.#cluster?.version ?? NO_VERSION;
   }
 
-  /** What the cluster may write (model/cluster-level.ts). */
+  /** The cluster level, which determines the formats that may be written (model/cluster-level.ts). */
   get level(): number {
     return this.#level;
   }
@@ -147,7 +124,7 @@ export class StoreState {
     return this.#lineage;
   }
 
-  /** Only from level 1 on: 0.1.0 does not know the record. */
+  /** Requires cluster level 1, because 0.1.0 cannot read this record. */
   setLineage(clusterIds: readonly string[]): void {
     assert(this.#level > 0 || clusterIds.length === 0, 'a lineage is kept from level 1 on');
     this.#lineage = clusterIds.slice(0, LINEAGE_MAX);
@@ -161,7 +138,7 @@ export class StoreState {
   }
 
   get sections(): readonly Section[] {
-    return this.#sections;
+    return this.#sections.values;
   }
 
   /** In id order, so that every replica sees the same order. */
@@ -186,39 +163,39 @@ export class StoreState {
     return this.#removed;
   }
 
-  /** Neither the id nor the data directory of a former member is ever one again. */
+  /** Whether the id or the data directory belonged to a removed member. Neither can be used again. */
   wasMember({ id, nodeUuid }: RemovedMember): boolean {
     return this.#removed.some((removed) => removed.id === id || removed.nodeUuid === nodeUuid);
   }
 
-  /** It may be given sections: the newest run of its AllocSvr, and not about to stop. */
+  /** Whether the incarnation may receive sections. It must be current and not draining. */
   mayOwn(caller: Caller): boolean {
     return this.isCurrent(caller) && this.#allocs.get(caller.allocId)?.state === 'joined';
   }
 
-  /** This run is the newest of its AllocSvr, and not gone. */
+  /** Whether this is the newest incarnation of an AllocSvr that is not gone. */
   isCurrent({ allocId, incarnation }: Caller): boolean {
     const alloc = this.#allocs.get(allocId);
     return alloc?.incarnation === incarnation && alloc.state !== 'gone';
   }
 
-  /** Decisions that are remembered, oldest first. */
+  /** The audit trail, oldest first. */
   get audit(): readonly AuditEntry[] {
     return [...this.#audit.values()].sort((one, other) => one.number - other.number);
   }
 
-  auditIn(place: number): AuditEntry | undefined {
-    return this.#audit.get(place);
+  auditAt(index: number): AuditEntry | undefined {
+    return this.#audit.get(index);
   }
 
   setAudit(entry: AuditEntry): void {
-    const place = entry.number % AUDIT_MAX;
-    this.#audit.set(place, entry);
-    this.#touched.add(auditKey(place));
+    const index = entry.number % AUDIT_MAX;
+    this.#audit.set(index, entry);
+    this.#touched.add(auditKey(index));
   }
 
   setCluster(cluster: Cluster): void {
-    if (this.#cluster === undefined) this.#sections = Array.from({ length: sectionCountOf(cluster.geometry) }, () => UNTOUCHED);
+    if (this.#cluster === undefined) this.#sections = new SectionTable(sectionCountOf(cluster.geometry));
     this.#cluster = cluster;
     this.#table = undefined;
     this.#touched.add('cluster');
@@ -255,15 +232,29 @@ export class StoreState {
   }
 
   setSection(section: number, value: Section): void {
-    assert(section < this.#sections.length, 'the section is one of the set');
-    assert(value.base <= value.maxSeq, 'base <= maxSeq');
-    this.#sections[section] = value;
-    this.#touched.add(blockKey(Math.floor(section / SECTIONS_PER_BLOCK)));
+    this.setSections({ firstSection: section, sectionCount: 1 }, value);
+  }
+
+  setSections(range: RangeBounds, value: Section): void {
+    this.#sections.fill(range, value);
+    const end = range.firstSection + range.sectionCount;
+    for (let block = Math.floor(range.firstSection / SECTIONS_PER_BLOCK); block * SECTIONS_PER_BLOCK < end; block += 1)
+      this.#touched.add(blockKey(block));
+  }
+
+  /** Whether the range is not empty and lies within the set. */
+  hasSections(range: RangeBounds): boolean {
+    return this.#sections.contains(range);
+  }
+
+  /** The ranges of equal sections, by default in the whole set. Empty unless the set has all sections of `within`. */
+  uniformRanges(within?: RangeBounds): readonly UniformRange[] {
+    return this.#sections.ranges(within);
   }
 
   /** Sections of one block, for its record. */
   block(number: number): readonly Section[] {
-    return this.#sections.slice(number * SECTIONS_PER_BLOCK, (number + 1) * SECTIONS_PER_BLOCK);
+    return this.sections.slice(number * SECTIONS_PER_BLOCK, (number + 1) * SECTIONS_PER_BLOCK);
   }
 
   /** Keys that changed since this was last called, in a fixed order. */
@@ -276,8 +267,8 @@ export class StoreState {
   /** Every key that the state has, in a fixed order. */
   keys(): readonly string[] {
     if (this.#cluster === undefined) return [];
-    const blockCount = Math.ceil(this.#sections.length / SECTIONS_PER_BLOCK);
-    // Who never had an owner is as a new state has it.
+    const blockCount = Math.ceil(this.sections.length / SECTIONS_PER_BLOCK);
+    // Blocks that never had an owner equal the initial state and need no record.
     const blocks = Array.from({ length: blockCount }, (_, number) => number).filter((number) => this.block(number).some(({ epoch }) => epoch > 0));
     const removed = this.#removed.length === 0 ? [] : ['removed'];
     return [
@@ -292,25 +283,86 @@ export class StoreState {
     ];
   }
 
-  /** What clients see; made anew only when the version changed. Undefined before the bootstrap. */
+  /** The routing table, cached until the version changes. `undefined` before the bootstrap. */
   table(): RoutingTable | undefined {
     if (this.#cluster === undefined) return undefined;
     this.#table ??= this.#makeTable(this.#cluster);
     return this.#table;
   }
 
-  /** What one incarnation may serve, in section order. */
-  windowsOf({ allocId, incarnation }: Caller): readonly WindowRun[] {
+  /** The windows that one incarnation may serve, in section order. */
+  windowsOf({ allocId, incarnation }: Caller): readonly WindowRange[] {
     const isOwn = ({ owner }: Section): boolean => owner?.incarnation === incarnation && owner.allocId === allocId;
     return this.#collect(
       (one, other) => (isOwn(one) ? isOwn(other) && isAlikeWindow(one, other) : !isOwn(other)),
-      (section, first, sectionCount): readonly WindowRun[] => {
+      (section, first, sectionCount): readonly WindowRange[] => {
         return isOwn(section) ? [this.#windowOf(section, first, sectionCount)] : [];
       },
     ).flat();
   }
 
-  #windowOf({ epoch, base, maxSeq, next, handoff }: Section, first: number, sectionCount: number): WindowRun {
+  /** The sections that have this incarnation as their successor, in section order. */
+  incomingOf({ allocId, incarnation }: Caller): readonly IncomingRange[] {
+    const isIncoming = ({ next }: Section): boolean => next?.incarnation === incarnation && next.allocId === allocId;
+    return this.#collect(
+      (one, other) =>
+        isIncoming(one) === isIncoming(other) &&
+        (!isIncoming(one) || (one.epoch === other.epoch && one.owner?.incarnation === other.owner?.incarnation)),
+      ({ owner, epoch, next }, first, sectionCount): readonly IncomingRange[] => {
+        const from = owner && this.#allocs.get(owner.allocId);
+        if (from === undefined || next?.incarnation !== incarnation || next.allocId !== allocId) return [];
+        return [{ firstSection: toSectionId(first), sectionCount, epoch, from: from.id, fromAddress: from.address }];
+      },
+    ).flat();
+  }
+
+  /** The owner, current or superseded, and the successor of all sections, as ranges. */
+  ownedRanges(): readonly {
+    readonly firstSection: SectionId;
+    readonly sectionCount: number;
+    readonly ownerIncarnation: Incarnation | undefined;
+    readonly ownerId: AllocId | undefined;
+    /** The successor in a planned move. */
+    readonly next: Incarnation | undefined;
+    /** For unassigned sections, the AllocSvr that has the counters for the next owner. */
+    readonly counterHolder: AllocId | undefined;
+    readonly isPinned: boolean;
+  }[] {
+    const counterHolderOf = ({ owner, handoff }: Section): AllocId | undefined => (owner === undefined ? handoff?.from : undefined);
+    return this.#collect(
+      (one, other) =>
+        one.owner?.incarnation === other.owner?.incarnation &&
+        one.next?.incarnation === other.next?.incarnation &&
+        counterHolderOf(one) === counterHolderOf(other) &&
+        one.isPinned === other.isPinned,
+      (section, firstSection, sectionCount) => ({
+        firstSection: toSectionId(firstSection),
+        sectionCount,
+        ownerIncarnation: section.owner?.incarnation,
+        ownerId: section.owner?.allocId,
+        next: section.next?.incarnation,
+        counterHolder: counterHolderOf(section),
+        isPinned: section.isPinned,
+      }),
+    );
+  }
+
+  /** Merges the neighbouring ranges that `isAlike` accepts. Equal sections are always merged. */
+  #collect<Merged>(isAlike: (one: Section, other: Section) => boolean, make: (section: Section, first: number, count: number) => Merged): Merged[] {
+    const ranges = this.#sections.ranges();
+    let [start] = ranges;
+    if (start === undefined) return [];
+    const merged: Merged[] = [];
+    for (const range of ranges) {
+      if (range === start || isAlike(start.value, range.value)) continue;
+      merged.push(make(start.value, start.firstSection, range.firstSection - start.firstSection));
+      start = range;
+    }
+    merged.push(make(start.value, start.firstSection, this.sections.length - start.firstSection));
+    return merged;
+  }
+
+  #windowOf({ epoch, base, maxSeq, next, handoff }: Section, first: number, sectionCount: number): WindowRange {
     const fromAddress = handoff && this.#allocs.get(handoff.from)?.address;
     return {
       firstSection: toSectionId(first),
@@ -324,84 +376,29 @@ export class StoreState {
     };
   }
 
-  /** Sections that planned moves are to bring to one incarnation, in section order. */
-  incomingOf({ allocId, incarnation }: Caller): readonly IncomingRun[] {
-    const isComing = ({ next }: Section): boolean => next?.incarnation === incarnation && next.allocId === allocId;
-    return this.#collect(
-      (one, other) =>
-        isComing(one) === isComing(other) && (!isComing(one) || (one.epoch === other.epoch && one.owner?.incarnation === other.owner?.incarnation)),
-      ({ owner, epoch, next }, first, sectionCount): readonly IncomingRun[] => {
-        const from = owner && this.#allocs.get(owner.allocId);
-        if (from === undefined || next?.incarnation !== incarnation || next.allocId !== allocId) return [];
-        return [{ firstSection: toSectionId(first), sectionCount, epoch, from: from.id, fromAddress: from.address }];
-      },
-    ).flat();
-  }
-
-  /** Runs of neighbours that `isAlike` calls alike; it is not asked about neighbours that share one value. */
-  #collect<Run>(isAlike: (one: Section, other: Section) => boolean, make: (section: Section, first: number, count: number) => Run): Run[] {
-    const sectionAt = (place: number): Section => this.#sections[place] ?? UNTOUCHED;
-    return collectRuns({
-      count: this.#sections.length,
-      isAlike: (one, other) => sectionAt(one) === sectionAt(other) || isAlike(sectionAt(one), sectionAt(other)),
-      make: (first, count) => make(sectionAt(first), first, count),
-    });
-  }
-
-  /** Who holds what, as runs: newest or superseded, and where planned moves take them. */
-  holdings(): readonly {
-    readonly firstSection: SectionId;
-    readonly sectionCount: number;
-    readonly holder: Incarnation | undefined;
-    readonly holderId: AllocId | undefined;
-    /** The run that a planned move is to bring them to. */
-    readonly next: Incarnation | undefined;
-    /** Of sections that nobody owns: who has the counters that the next owner may install. */
-    readonly heir: AllocId | undefined;
-    readonly isPinned: boolean;
-  }[] {
-    const heirOf = ({ owner, handoff }: Section): AllocId | undefined => (owner === undefined ? handoff?.from : undefined);
-    return this.#collect(
-      (one, other) =>
-        one.owner?.incarnation === other.owner?.incarnation &&
-        one.next?.incarnation === other.next?.incarnation &&
-        heirOf(one) === heirOf(other) &&
-        one.isPinned === other.isPinned,
-      (section, firstSection, sectionCount) => ({
-        firstSection: toSectionId(firstSection),
-        sectionCount,
-        holder: section.owner?.incarnation,
-        holderId: section.owner?.allocId,
-        next: section.next?.incarnation,
-        heir: heirOf(section),
-        isPinned: section.isPinned,
-      }),
-    );
-  }
-
   #makeTable({ clusterId, version, geometry }: Cluster): RoutingTable {
     const allocs = this.allocs.filter((alloc) => alloc.state !== 'gone');
     const indexOf = new Map(allocs.map(({ incarnation }, index) => [incarnation, index]));
-    // A superseded run, or one that is gone, has no index: nobody serves its sections until its lease is waited out.
+    // A superseded or gone incarnation has no index. Its sections are not served until its lease has expired.
     const allocOf = ({ owner }: Section): number | undefined => (owner === undefined ? undefined : indexOf.get(owner.incarnation));
-    const runs = this.#collect(
+    const ranges = this.#collect(
       (one, other) => one.epoch === other.epoch && allocOf(one) === allocOf(other),
-      (section, _, sectionCount): SectionRun => ({ sectionCount, alloc: allocOf(section), epoch: section.epoch }),
+      (section, _, sectionCount): SectionRange => ({ sectionCount, alloc: allocOf(section), epoch: section.epoch }),
     );
     return {
       version,
       geometry,
       allocs: allocs.map(({ id, address, zone }) => ({ id, address, zone })),
       stores: this.members.map(({ id, name, address }): StoreEndpoint => ({ id, name, address })),
-      runs,
+      runs: ranges,
       clusterId,
       ...(this.#lineage.length === 0 ? {} : { formerClusterIds: this.#lineage }),
     };
   }
 }
 
-function auditKey(place: number): string {
-  return `audit/${String(place).padStart(3, '0')}`;
+function auditKey(index: number): string {
+  return `audit/${String(index).padStart(3, '0')}`;
 }
 
 function blockKey(number: number): string {
@@ -416,10 +413,4 @@ function isAlikeWindow(one: Section, other: Section): boolean {
     one.next?.allocId === other.next?.allocId &&
     isSameHandoff(one.handoff, other.handoff)
   );
-}
-
-/** The sections of [firstSection, firstSection + sectionCount), as ids; empty when the run leaves the set. */
-export function sectionsIn(state: StoreState, run: { readonly firstSection: number; readonly sectionCount: number }): readonly SectionId[] {
-  if (run.sectionCount < 1 || run.firstSection + run.sectionCount > state.sections.length) return [];
-  return Array.from({ length: run.sectionCount }, (_, offset) => toSectionId(run.firstSection + offset));
 }

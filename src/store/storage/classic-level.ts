@@ -5,43 +5,45 @@ import { InvariantError } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import type { DataDir } from './data-dir.js';
 import type { Database, Disk } from './database.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 
-/** How glibc and musl say that the disk or the system refuses: EIO, ENOSPC, EDQUOT, EROFS, EACCES, EPERM, EMFILE, ENFILE, ENOMEM, ESTALE. */
-const OF_DISK =
+/** The glibc and musl messages for EIO, ENOSPC, EDQUOT, EROFS, EACCES, EPERM, EMFILE, ENFILE, ENOMEM and ESTALE. */
+const SYSTEM_ERROR =
   /: (Input\/output error|I\/O error|No space left on device|(Disk )?[Qq]uota exceeded|Read-only file system|Permission denied|Operation not permitted|Too many open files( in system)?|No file descriptors available|Cannot allocate memory|Out of memory|Stale file handle)$/;
 
+export const realDisk: Disk = { openDatabase, openFile: open };
+
 /**
- * Opens the database of a data directory, and takes LevelDB's lock on it until it is closed; makes one where it is to be
- * made, and then what is left of an earlier try may still be in it. Throws INVALID_ARGUMENT when another process has it,
- * DamageError when what is there is no database; an error of the disk stays what it is.
+ * Opens a data directory's database and holds LevelDB's lock until it is closed. In a new directory it creates the
+ * database, which may contain leftovers of an earlier attempt. Throws INVALID_ARGUMENT if another process holds the
+ * lock, and CorruptionError if the files are not a valid database. System errors pass through.
  */
 export async function openDatabase(dataDir: DataDir): Promise<Database> {
   const { databasePath } = dataDir;
   const createIfMissing = await dataDir.isNew();
   try {
-    return await openLevel(databasePath, createIfMissing).catch((error: unknown) => {
+    return await openLevelDb(databasePath, createIfMissing).catch((error: unknown) => {
       if (!createIfMissing || isLocked(error)) throw error;
       return openOverLeftover(dataDir);
     });
   } catch (error) {
     if (isLocked(error))
       throw new SeqError('INVALID_ARGUMENT', `data directory ${databasePath} is in use by another seqsvr process`, { cause: error });
-    throw asDamage(error, `the database ${databasePath} cannot be opened`);
+    throw toCorruption(error, `the database ${databasePath} cannot be opened`);
   }
 }
 
 /**
- * What LevelDB says of files that are not as it wrote them is damage, `what` with its own words. An error of the disk or
- * of this program says nothing about the data, and stays what it is.
+ * Wraps a LevelDB error in a CorruptionError whose message starts with `what`. System errors and this program's own
+ * errors are returned unchanged, because they do not indicate corrupt data.
  */
-export function asDamage(error: unknown, what: string): unknown {
-  const isTold = error instanceof DamageError || error instanceof SeqError || error instanceof InvariantError;
-  return isTold || isOfDisk(error) ? error : new DamageError(`${what}: ${innermost(error)}`, { cause: error });
+export function toCorruption(error: unknown, what: string): unknown {
+  const isOwnError = error instanceof CorruptionError || error instanceof SeqError || error instanceof InvariantError;
+  return isOwnError || isSystemError(error) ? error : new CorruptionError(`${what}: ${innermost(error)}`, { cause: error });
 }
 
-async function openLevel(databasePath: string, createIfMissing: boolean): Promise<Database> {
-  // Never created on the side: a database that lost its CURRENT file would come up empty (reliability.md finding 2).
+async function openLevelDb(databasePath: string, createIfMissing: boolean): Promise<Database> {
+  // Never create a database implicitly, or one that lost its CURRENT file would open as empty.
   const options = { createIfMissing, compression: false };
   const database = new ClassicLevel<string, Uint8Array>(databasePath, { keyEncoding: 'utf8', valueEncoding: 'view', ...options });
   await database.open();
@@ -49,33 +51,33 @@ async function openLevel(databasePath: string, createIfMissing: boolean): Promis
 }
 
 /**
- * A first start was cut so short that what it left cannot be opened. As nothing was acknowledged, LevelDB may begin anew:
- * it does where CURRENT is missing. There is no lock to hold from the question to the removal, so the least goes and it is
- * asked again: should another start have lived a whole life in between, that is damage then, told and not lost. LevelDB's
- * own `destroy` would remove the lock file too, under the feet of one who waits for it, and two would have the lock.
+ * Recreates a database that an interrupted first start left unopenable, which is safe because nothing was acknowledged.
+ * LevelDB starts afresh if CURRENT is missing.
+ *
+ * No lock is held between the check and the removal, so this removes only CURRENT and then checks again. If another
+ * process used the directory in between, the result is reported corruption rather than silent loss. LevelDB's `destroy`
+ * would also remove the lock file, which could let two processes hold the lock.
  */
 async function openOverLeftover(dataDir: DataDir): Promise<Database> {
   if (await dataDir.isNew()) await rm(join(dataDir.databasePath, 'CURRENT'), { force: true });
-  return openLevel(dataDir.databasePath, await dataDir.isNew());
+  return openLevelDb(dataDir.databasePath, await dataDir.isNew());
 }
 
-/** LevelDB calls a file that is gone, or shorter than it says, an IO error too: that is damage. */
-function isOfDisk(error: unknown): boolean {
+/** LevelDB also reports missing or truncated files as an "IO error", but those are corruption. */
+function isSystemError(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   if ('syscall' in error) return true;
-  return error.message.startsWith('IO error: ') ? OF_DISK.test(error.message) : isOfDisk(error.cause);
+  return error.message.startsWith('IO error: ') ? SYSTEM_ERROR.test(error.message) : isSystemError(error.cause);
 }
 
-/** classic-level wraps what LevelDB says. */
+/** Unwraps classic-level's errors to get LevelDB's own message. */
 function innermost(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   return error.cause === undefined ? error.message : innermost(error.cause);
 }
 
-/** classic-level says it in the error itself or in its cause. */
+/** classic-level puts the code on the error or on its cause. */
 function isLocked(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   return ('code' in error && error.code === 'LEVEL_LOCKED') || isLocked(error.cause);
 }
-
-export const realDisk: Disk = { openDatabase, openFile: open };

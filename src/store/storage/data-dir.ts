@@ -3,59 +3,114 @@ import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat } from
 import { join } from 'node:path';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 
-/** Ids that founders get by configuration lie below; a joiner draws its own in [JOINER_ID_MIN, JOINER_ID_END). */
-const JOINER_ID_MIN = 65_536;
-const JOINER_ID_END = 2 ** 31;
+/** Joining members draw a random id in [JOINER_ID_MIN, JOINER_ID_END). The ids of initial members are lower. */
+const JOINING_ID_MIN = 65_536;
+const JOINING_ID_END = 2 ** 31;
+
+/** The format of identity.json. */
+const FORMAT = 1;
+
+/** The prefix of temporary identity files. Those left by a crash are ignored. */
+const IDENTITY_TEMP_PREFIX = 'identity.json.';
+
+const QUARANTINE_FILE = 'quarantine.json';
+/** The note's temporary file. One left by a crash is ignored. */
+const QUARANTINE_TEMP_FILE = 'quarantine.json.new';
+
+/**
+ * Entries that the system creates at the root of a volume: `lost+found` of ext2 to ext4, quota and snapshot files, and
+ * the index and trash folders of macOS and Windows.
+ */
+const VOLUME_ENTRIES: ReadonlySet<string> = new Set([
+  'lost+found',
+  'aquota.user',
+  'aquota.group',
+  'quota.user',
+  'quota.group',
+  '.snapshot',
+  '.snapshots',
+  '.zfs',
+  '.DS_Store',
+  '.Spotlight-V100',
+  '.Trashes',
+  '.fseventsd',
+  'System Volume Information',
+  '$RECYCLE.BIN',
+]);
+
+/** Identifies the node that owns a data directory. */
+export interface Identity {
+  /** 32 hex digits, the same on every node of a cluster. */
+  readonly clusterId: string;
+  /** The Raft id. */
+  readonly nodeId: number;
+  /** 32 random hex digits, drawn when the directory is created. A new directory is a new node. */
+  readonly nodeUuid: string;
+}
+
+export interface IdentityFile extends Identity {
+  readonly format: 1;
+  /** While `creating`, nothing has been acknowledged, so the contents may be created again. */
+  readonly state: 'creating' | 'ready';
+  /** The target identity of an unfinished forced recovery (snapshot/recover.ts). No store starts while it is set. */
+  readonly next?: Identity;
+}
+
+/** Why and since when a node's data is distrusted. */
+export interface Quarantine {
+  readonly reason: string;
+  readonly sinceUnixMs: number;
+}
 
 export interface DataDir {
   readonly identity: Identity;
-  /** Of a forced recovery that was under way: the database may be this one's already. */
+  /** The target identity of an unfinished forced recovery. The database may already carry it. */
   readonly next: Identity | undefined;
   readonly databasePath: string;
   readonly markerPath: string;
   /**
-   * Whether the database and the marker are to be made, over what is left of an earlier try; afterwards call `ready`.
-   * Reads it from the disk: only under the database's lock does a yes last until one calls `ready`, for another start may
-   * make everything, vote and end while this one is paused. A no lasts. Throws as `openDataDir` when it is another's now.
+   * Reads from disk whether the database and marker must still be created, after which the caller calls `ready`. False
+   * is final. True is reliable only under the database lock, because another process could create everything, vote and
+   * exit while this one is paused. Throws like `openDataDir` if the identity has changed.
    */
   isNew(): Promise<boolean>;
-  /** Only under the database's lock. From now on a missing database or marker is damage. Resolves when that is on disk. */
+  /** Durably marks the directory as complete, so that missing files now mean corruption. Needs the database lock. */
   ready(): Promise<void>;
 }
 
-interface Wanted {
+interface ExpectedIdentity {
   readonly clusterId: string;
-  /** Undefined: a joiner, which draws an id for a new directory and takes the one that it finds. */
+  /** `undefined` for a joining member, which keeps the id on disk or draws one for a new directory. */
   readonly nodeId: number | undefined;
 }
 
 /**
- * Opens a node's data directory, or makes one. Throws INVALID_ARGUMENT when it belongs to another cluster or node, or
- * holds something else, or a forced recovery of it was cut short; DamageError when its identity cannot be read or it is
+ * Opens or creates a node's data directory. Throws INVALID_ARGUMENT if it belongs to another cluster or node, contains
+ * foreign files or has an unfinished forced recovery. Throws CorruptionError if its identity is unreadable or it is
  * quarantined.
  */
-export async function openDataDir(path: string, wanted: Wanted & { readonly random: Random }): Promise<DataDir> {
+export async function openDataDir(path: string, expected: ExpectedIdentity & { readonly random: Random }): Promise<DataDir> {
   await mkdir(path, { recursive: true });
   const quarantine = await readQuarantine(path);
-  if (quarantine !== undefined) throw new DamageError(`data directory ${path} is quarantined: ${quarantine.reason}`);
+  if (quarantine !== undefined) throw new CorruptionError(`data directory ${path} is quarantined: ${quarantine.reason}`);
   const found = await readIdentityFile(path);
-  if (found === undefined) await refuseStrangers(path);
-  else refuseOthers(path, found, wanted);
+  if (found === undefined) await requireEmpty(path);
+  else requireIdentity(path, found, expected);
   if (found?.next !== undefined)
     throw new SeqError('INVALID_ARGUMENT', `a forced recovery of data directory ${path} was cut short; run it again before a store starts there`);
 
-  // What was put aside here belonged to a member: whoever comes now is another one, and joins.
+  // Data that was set aside belonged to a former member, so this node must join under a new id.
   const isRejoining = found === undefined && (await readdir(path)).some(isAside);
-  const identity = found ?? drawIdentity(isRejoining ? { ...wanted, nodeId: undefined } : wanted);
-  // What a start that was cut short left behind is removed under the database's own lock, not here: two starts at once
-  // must not pull the ground from under each other.
+  const identity = found ?? drawIdentity(isRejoining ? { ...expected, nodeId: undefined } : expected);
+  // Leftovers of an interrupted start are removed later, under the database lock, so that two concurrent starts cannot
+  // delete each other's files.
   if (found === undefined) await claimIdentityFile(path, { ...identity, format: 1, state: 'creating' });
   return dataDirOf(path, identity, undefined);
 }
 
-/** The data directory of an identity that was read there. */
+/** Builds a DataDir for an identity that was already read from `path`. */
 export function dataDirOf(path: string, { clusterId, nodeId, nodeUuid }: Identity, next: Identity | undefined): DataDir {
   const identity: Identity = { clusterId, nodeId, nodeUuid };
   return {
@@ -68,18 +123,18 @@ export function dataDirOf(path: string, { clusterId, nodeId, nodeUuid }: Identit
   };
 }
 
-/** Whose data it was, for one who only wants to say so. Undefined: there is none, or it cannot be believed. */
+/** Reads the identity for display. Returns `undefined` if it is missing or corrupt. */
 export async function findIdentity(path: string): Promise<Identity | undefined> {
   try {
     return await readIdentityFile(path);
   } catch (error) {
-    if (error instanceof DamageError) return undefined;
+    if (error instanceof CorruptionError) return undefined;
     throw error;
   }
 }
 
-/** Has a node lived in this data directory, whatever has become of its data? */
-export async function isLivedIn(path: string): Promise<boolean> {
+/** Whether a node has ever used this directory, even if its data was quarantined or set aside. */
+export async function wasUsed(path: string): Promise<boolean> {
   try {
     return (await readdir(path)).some((name) => name === 'identity.json' || name === 'quarantine.json' || isAside(name));
   } catch (error) {
@@ -88,77 +143,17 @@ export async function isLivedIn(path: string): Promise<boolean> {
   }
 }
 
-/** It did not found the cluster: it drew its id itself. */
-export function isJoiner({ nodeId }: Pick<Identity, 'nodeId'>): boolean {
-  return nodeId >= JOINER_ID_MIN;
+/** Whether the node joined an existing cluster rather than being an initial member. */
+export function isJoiningMember({ nodeId }: Pick<Identity, 'nodeId'>): boolean {
+  return nodeId >= JOINING_ID_MIN;
 }
 
-function drawIdentity({ clusterId, nodeId, random }: Wanted & { readonly random: Random }): Identity {
-  return { clusterId, nodeId: nodeId ?? drawJoinerId(random), nodeUuid: random.id128() };
+/** Draws a Raft id that is almost certainly unused. Ids must never be reused. */
+export function drawJoiningId(random: Random): number {
+  return JOINING_ID_MIN + random.below(JOINING_ID_END - JOINING_ID_MIN);
 }
 
-/** A Raft id that nobody ever had, as good as certainly: ids are never given twice. */
-export function drawJoinerId(random: Random): number {
-  return JOINER_ID_MIN + random.below(JOINER_ID_END - JOINER_ID_MIN);
-}
-
-async function isCreating(path: string, identity: Identity): Promise<boolean> {
-  const found = await readIdentityFile(path);
-  if (found === undefined) throw new DamageError(`${join(path, 'identity.json')} is gone`);
-  if (found.nodeUuid === identity.nodeUuid) {
-    refuseOthers(path, found, identity);
-    return found.state === 'creating';
-  }
-  throw new SeqError('INVALID_ARGUMENT', `data directory ${path} is of ${found.nodeUuid} now, and was of ${identity.nodeUuid} a moment ago`);
-}
-
-async function refuseStrangers(path: string): Promise<void> {
-  // What was put aside of an earlier life of this directory is nobody's.
-  const names = (await readdir(path)).filter((name) => !name.startsWith(BESIDE_IDENTITY) && !isAside(name) && !isOfVolume(name));
-  if (names.length === 0) return;
-  throw new SeqError(
-    'INVALID_ARGUMENT',
-    `data directory ${path} is not empty and has no identity.json (it holds ${names.slice(0, 3).join(', ')}); choose an empty one`,
-  );
-}
-
-function refuseOthers(path: string, found: Identity, wanted: Wanted): void {
-  if (found.clusterId !== wanted.clusterId) {
-    throw new SeqError(
-      'INVALID_ARGUMENT',
-      `data directory ${path} belongs to cluster ${found.clusterId}, this node is of cluster ${wanted.clusterId}`,
-    );
-  }
-  // Who joined keeps the id that it drew, whatever the file says of the founder that was here before.
-  if (wanted.nodeId !== undefined && found.nodeId !== wanted.nodeId && !isJoiner(found)) {
-    throw new SeqError('INVALID_ARGUMENT', `data directory ${path} belongs to node ${found.nodeId}, this is node ${wanted.nodeId}`);
-  }
-}
-
-/** How the identity file begins its life; one that a crash left behind means nothing. */
-export const BESIDE_IDENTITY = 'identity.json.';
-
-const FORMAT = 1;
-
-/** Whose data this is. */
-export interface Identity {
-  /** 32 hex digits, the same on every node of a cluster. */
-  readonly clusterId: string;
-  /** The Raft id. */
-  readonly nodeId: number;
-  /** Drawn when the directory was made, 32 hex digits: another directory is another node. */
-  readonly nodeUuid: string;
-}
-
-export interface IdentityFile extends Identity {
-  readonly format: 1;
-  /** creating: nothing in it was ever acknowledged, so it may be made anew. */
-  readonly state: 'creating' | 'ready';
-  /** A forced recovery is under way (level-reidentify.ts): whose data this will be. Until it is done nobody starts on it. */
-  readonly next?: Identity;
-}
-
-/** Undefined: there is none. Throws INVALID_ARGUMENT for one of a newer program, DamageError when it cannot be believed. */
+/** Returns `undefined` if the file is missing. Throws INVALID_ARGUMENT for a newer format, or CorruptionError. */
 export async function readIdentityFile(path: string): Promise<IdentityFile | undefined> {
   const file = join(path, 'identity.json');
   if (!existsSync(file)) return undefined;
@@ -166,25 +161,128 @@ export async function readIdentityFile(path: string): Promise<IdentityFile | und
   try {
     const value: unknown = JSON.parse(text);
     if (isIdentityFile(value)) return value;
-    refuseNewer(value, file);
+    rejectNewerFormat(value, file);
   } catch (cause) {
     if (cause instanceof SeqError) throw cause;
-    throw new DamageError(`${file} is not JSON`, { cause });
+    throw new CorruptionError(`${file} is not JSON`, { cause });
   }
-  throw new DamageError(`${file} does not say whose data this is`);
-}
-
-/** Where there is none yet: throws INVALID_ARGUMENT when another start put one there a moment ago. */
-export function claimIdentityFile(path: string, identity: IdentityFile): Promise<void> {
-  return writeIdentity(path, identity, claim);
+  throw new CorruptionError(`${file} does not say whose data this is`);
 }
 
 export function replaceIdentityFile(path: string, identity: IdentityFile): Promise<void> {
   return writeIdentity(path, identity, rename);
 }
 
-/** Damage would be noted, and keep the program out that can read it. */
-function refuseNewer(value: unknown, file: string): void {
+/** Returns `undefined` if the directory is not quarantined. An unreadable note still means quarantine. */
+export async function readQuarantine(path: string): Promise<Quarantine | undefined> {
+  const file = join(path, QUARANTINE_FILE);
+  let why = 'it does not say why';
+  try {
+    const value: unknown = JSON.parse(await readFile(file, 'utf8'));
+    if (isQuarantine(value)) return value;
+  } catch (error) {
+    if (hasCode(error, 'ENOENT', 'ENOTDIR')) return undefined;
+    why = error instanceof Error ? error.message : String(error);
+  }
+  const { mtimeMs } = await stat(file);
+  return { reason: `${QUARANTINE_FILE} is there and cannot be read (${why})`, sinceUnixMs: Math.floor(mtimeMs) };
+}
+
+/**
+ * Prevents any store from starting on this data. The write is synchronous and durable, so the process may exit right
+ * after it. An existing note is kept, because the first reason matters most.
+ */
+export function writeQuarantine(path: string, { reason, sinceUnixMs }: Quarantine): void {
+  mkdirSync(path, { recursive: true });
+  const tempPath = join(path, QUARANTINE_TEMP_FILE);
+  // An interrupted call may have left a hard link to the note itself, which must not be overwritten.
+  rmSync(tempPath, { force: true });
+  const file = openSync(tempPath, 'wx');
+  try {
+    writeSync(file, `${JSON.stringify({ reason, sinceUnixMs }, undefined, 2)}\n`);
+    fsyncSync(file);
+  } finally {
+    closeSync(file);
+  }
+  linkIfAbsent(tempPath, join(path, QUARANTINE_FILE));
+  rmSync(tempPath, { force: true });
+  const directory = openSync(path, 'r');
+  try {
+    fsyncSync(directory);
+  } finally {
+    closeSync(directory);
+  }
+}
+
+/**
+ * Durably moves the contents of a quarantined directory into a subfolder and returns its path. Nothing is deleted. The
+ * note moves LAST, so an interrupted call leaves the quarantine in force, and a repeat continues in the same subfolder.
+ * No store may have the directory open. Throws INVALID_ARGUMENT if it is not quarantined.
+ */
+export async function setAside(path: string, { nowMs, random }: { readonly nowMs: number; readonly random: Random }): Promise<string> {
+  const names = await readdir(path);
+  if (!names.includes(QUARANTINE_FILE))
+    throw new SeqError('INVALID_ARGUMENT', `data directory ${path} is not quarantined, so there is nothing to set aside`);
+  const aside = join(path, (await unfinishedIn(path, names)) ?? `damaged-${Math.floor(nowMs / 1000)}-${random.id128().slice(0, 8)}`);
+  await mkdir(aside, { recursive: true });
+  for (const name of names) if (name !== QUARANTINE_FILE && !isAside(name) && !isVolumeEntry(name)) await rename(join(path, name), join(aside, name));
+  await syncDirectory(aside);
+  await syncDirectory(path);
+  await rename(join(path, QUARANTINE_FILE), join(aside, QUARANTINE_FILE));
+  await syncDirectory(aside);
+  await syncDirectory(path);
+  return aside;
+}
+
+/** Makes the creation, renaming and removal of a directory's entries durable. */
+export async function syncDirectory(path: string): Promise<void> {
+  const directory = await open(path, 'r');
+  try {
+    await directory.sync();
+  } finally {
+    await directory.close();
+  }
+}
+
+function drawIdentity({ clusterId, nodeId, random }: ExpectedIdentity & { readonly random: Random }): Identity {
+  return { clusterId, nodeId: nodeId ?? drawJoiningId(random), nodeUuid: random.id128() };
+}
+
+async function isCreating(path: string, identity: Identity): Promise<boolean> {
+  const found = await readIdentityFile(path);
+  if (found === undefined) throw new CorruptionError(`${join(path, 'identity.json')} is gone`);
+  if (found.nodeUuid === identity.nodeUuid) {
+    requireIdentity(path, found, identity);
+    return found.state === 'creating';
+  }
+  throw new SeqError('INVALID_ARGUMENT', `data directory ${path} is of ${found.nodeUuid} now, and was of ${identity.nodeUuid} a moment ago`);
+}
+
+async function requireEmpty(path: string): Promise<void> {
+  // Temporary files, data that was set aside and the volume's own files do not count.
+  const names = (await readdir(path)).filter((name) => !name.startsWith(IDENTITY_TEMP_PREFIX) && !isAside(name) && !isVolumeEntry(name));
+  if (names.length === 0) return;
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `data directory ${path} is not empty and has no identity.json (it holds ${names.slice(0, 3).join(', ')}); choose an empty one`,
+  );
+}
+
+function requireIdentity(path: string, found: Identity, expected: ExpectedIdentity): void {
+  if (found.clusterId !== expected.clusterId) {
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `data directory ${path} belongs to cluster ${found.clusterId}, this node is of cluster ${expected.clusterId}`,
+    );
+  }
+  // A node that rejoined keeps its drawn id, even if the config file still has the id of the initial member.
+  if (expected.nodeId !== undefined && found.nodeId !== expected.nodeId && !isJoiningMember(found)) {
+    throw new SeqError('INVALID_ARGUMENT', `data directory ${path} belongs to node ${found.nodeId}, this is node ${expected.nodeId}`);
+  }
+}
+
+/** A newer format must not count as corruption, because the quarantine would also lock out the newer program. */
+function rejectNewerFormat(value: unknown, file: string): void {
   const { format } = (typeof value === 'object' && value !== null ? value : {}) as { readonly format?: unknown };
   if (Number.isSafeInteger(format) && Number(format) > FORMAT)
     throw new SeqError('INVALID_ARGUMENT', `${file} has format ${String(format)}, this program reads ${FORMAT}: start the newer one that wrote it`);
@@ -203,37 +301,32 @@ function isIdentity(value: unknown): value is Identity {
   return isId(clusterId) && isId(nodeUuid) && Number.isSafeInteger(nodeId);
 }
 
-/** Whole or not at all: written beside, synced, put in place, and the directory synced. */
-async function writeIdentity(path: string, identity: IdentityFile, place: (from: string, to: string) => Promise<void>): Promise<void> {
-  // A name for each state: what `claim` leaves when it is cut short is the same file as identity.json, and writing into
-  // it would be writing in place.
-  const beside = join(path, `${BESIDE_IDENTITY}${identity.nodeUuid}.${identity.state}`);
-  const file = await open(beside, 'w');
+/** Creates the identity file. Throws INVALID_ARGUMENT if another process created it first. */
+function claimIdentityFile(path: string, identity: IdentityFile): Promise<void> {
+  return writeIdentity(path, identity, claim);
+}
+
+/** Writes atomically by syncing a temporary file, publishing it and syncing the directory. */
+async function writeIdentity(path: string, identity: IdentityFile, publish: (from: string, to: string) => Promise<void>): Promise<void> {
+  // Each state has its own temporary name. An interrupted `claim` leaves a hard link to identity.json, and reusing that
+  // name would overwrite the file in place.
+  const tempPath = join(path, `${IDENTITY_TEMP_PREFIX}${identity.nodeUuid}.${identity.state}`);
+  const file = await open(tempPath, 'w');
   try {
     await file.writeFile(`${JSON.stringify(identity, undefined, 2)}\n`);
     await file.sync();
   } finally {
     await file.close();
   }
-  await place(beside, join(path, 'identity.json'));
+  await publish(tempPath, join(path, 'identity.json'));
   await syncDirectory(path);
 }
 
-/** What was put into it, renamed in it or removed from it is on disk for good. */
-export async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, 'r');
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
-  }
-}
-
-/** As rename, but never over what another start put there a moment ago. Throws INVALID_ARGUMENT then. */
+/** Renames without overwriting. Throws INVALID_ARGUMENT if another process created the target first. */
 async function claim(from: string, to: string): Promise<void> {
   try {
     // Not every file system has hard links.
-    await link(from, to).catch(() => copyNew(from, to));
+    await link(from, to).catch(() => copyExclusive(from, to));
   } catch (error) {
     if (!existsSync(to)) throw error;
     throw new SeqError('INVALID_ARGUMENT', `${to} was made by another seqsvr process just now`, { cause: error });
@@ -242,8 +335,8 @@ async function claim(from: string, to: string): Promise<void> {
   }
 }
 
-/** A crash in the middle leaves an identity that cannot be read: that is told, and nothing was acknowledged yet. */
-async function copyNew(from: string, to: string): Promise<void> {
+/** A crash during the copy leaves an unreadable identity. The next start reports it, and nothing was acknowledged. */
+async function copyExclusive(from: string, to: string): Promise<void> {
   await copyFile(from, to, constants.COPYFILE_EXCL);
   const file = await open(to, 'r+');
   try {
@@ -253,83 +346,13 @@ async function copyNew(from: string, to: string): Promise<void> {
   }
 }
 
-const NOTE = 'quarantine.json';
-/** How the note begins its life; one that a crash left behind means nothing. */
-const BESIDE = 'quarantine.json.new';
-
-/** Why the data of a node is not to be believed, and since when. */
-export interface Quarantine {
-  readonly reason: string;
-  readonly sinceUnixMs: number;
-}
-
-/** Undefined: this data directory is not quarantined. A note that is there and cannot be read still is one. */
-export async function readQuarantine(path: string): Promise<Quarantine | undefined> {
-  const file = join(path, NOTE);
-  let why = 'it does not say why';
-  try {
-    const value: unknown = JSON.parse(await readFile(file, 'utf8'));
-    if (isQuarantine(value)) return value;
-  } catch (error) {
-    if (hasCode(error, 'ENOENT', 'ENOTDIR')) return undefined;
-    why = error instanceof Error ? error.message : String(error);
-  }
-  const { mtimeMs } = await stat(file);
-  return { reason: `${NOTE} is there and cannot be read (${why})`, sinceUnixMs: Math.floor(mtimeMs) };
-}
-
-/**
- * From here on no store starts on this data. On disk when it returns, without a wait: the process may end right after.
- * A note that is there stays: the first reason counts.
- */
-export function writeQuarantine(path: string, { reason, sinceUnixMs }: Quarantine): void {
-  mkdirSync(path, { recursive: true });
-  const beside = join(path, BESIDE);
-  // Never into a file that is in place already: what a call that was cut short left may be that very file.
-  rmSync(beside, { force: true });
-  const file = openSync(beside, 'wx');
-  try {
-    writeSync(file, `${JSON.stringify({ reason, sinceUnixMs }, undefined, 2)}\n`);
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
-  placeNew(beside, join(path, NOTE));
-  rmSync(beside, { force: true });
-  const directory = openSync(path, 'r');
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
-}
-
-/**
- * Puts everything of a quarantined data directory into a folder inside it, and resolves with that one's path once it is on
- * disk; nothing is ever deleted. Cut short at any point it is still quarantined, and done again it goes on in the same
- * folder: the note goes LAST. Only while no store has it open. Throws INVALID_ARGUMENT when it is not quarantined.
- */
-export async function setAside(path: string, { nowMs, random }: { readonly nowMs: number; readonly random: Random }): Promise<string> {
-  const names = await readdir(path);
-  if (!names.includes(NOTE)) throw new SeqError('INVALID_ARGUMENT', `data directory ${path} is not quarantined, so nothing of it is put aside`);
-  const aside = join(path, (await unfinishedIn(path, names)) ?? `damaged-${Math.floor(nowMs / 1000)}-${random.id128().slice(0, 8)}`);
-  await mkdir(aside, { recursive: true });
-  for (const name of names) if (name !== NOTE && !isAside(name) && !isOfVolume(name)) await rename(join(path, name), join(aside, name));
-  await syncDirectory(aside);
-  await syncDirectory(path);
-  await rename(join(path, NOTE), join(aside, NOTE));
-  await syncDirectory(aside);
-  await syncDirectory(path);
-  return aside;
-}
-
-/** The name of a folder that `setAside` made. */
-export function isAside(name: string): boolean {
+/** Whether `name` is a folder created by `setAside`. */
+function isAside(name: string): boolean {
   return /^damaged-\d+-[0-9a-f]{8}$/.test(name);
 }
 
 async function unfinishedIn(path: string, names: readonly string[]): Promise<string | undefined> {
-  for (const name of names.filter(isAside)) if (!(await readdir(join(path, name))).includes(NOTE)) return name;
+  for (const name of names.filter(isAside)) if (!(await readdir(join(path, name))).includes(QUARANTINE_FILE)) return name;
   return undefined;
 }
 
@@ -339,18 +362,18 @@ function isQuarantine(value: unknown): value is Quarantine {
   return typeof reason === 'string' && typeof sinceUnixMs === 'number' && Number.isFinite(sinceUnixMs);
 }
 
-/** As link, but one that is there stays. */
-function placeNew(from: string, to: string): void {
+/** Links `from` to `to` unless `to` exists. */
+function linkIfAbsent(from: string, to: string): void {
   try {
     linkSync(from, to);
   } catch (error) {
     if (hasCode(error, 'EEXIST')) return;
-    // Not every file system has hard links. A crash in the middle leaves a note that cannot be read: it counts all the same.
-    copyNewInQuarantine(from, to);
+    // Not every file system has hard links. A crash during the copy leaves an unreadable note, which still counts.
+    copyIfAbsent(from, to);
   }
 }
 
-function copyNewInQuarantine(from: string, to: string): void {
+function copyIfAbsent(from: string, to: string): void {
   try {
     copyFileSync(from, to, constants.COPYFILE_EXCL);
   } catch (error) {
@@ -365,28 +388,7 @@ function copyNewInQuarantine(from: string, to: string): void {
   }
 }
 
-/**
- * What a file system or the system that mounts it puts at the top of a volume: ext2 to ext4 their `lost+found`, quotas and snapshots their files,
- * macOS and Windows what they index and throw away.
- */
-const NAMES: ReadonlySet<string> = new Set([
-  'lost+found',
-  'aquota.user',
-  'aquota.group',
-  'quota.user',
-  'quota.group',
-  '.snapshot',
-  '.snapshots',
-  '.zfs',
-  '.DS_Store',
-  '.Spotlight-V100',
-  '.Trashes',
-  '.fseventsd',
-  'System Volume Information',
-  '$RECYCLE.BIN',
-]);
-
-/** It is in a folder that nobody has put anything into, when that is a volume of its own. It may belong to root, so it is neither read nor moved. */
-export function isOfVolume(name: string): boolean {
-  return NAMES.has(name);
+/** Whether an unused volume may contain this entry. It may belong to root, so it is neither read nor moved. */
+export function isVolumeEntry(name: string): boolean {
+  return VOLUME_ENTRIES.has(name);
 }

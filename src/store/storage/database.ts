@@ -1,6 +1,6 @@
 import type { DataDir } from './data-dir.js';
 
-/** An open file, as far as the marker needs one. */
+/** The part of a file handle that the marker uses. */
 export interface DiskFile {
   read(buffer: Buffer, offset: number, length: number, position: number): Promise<{ readonly bytesRead: number }>;
   write(buffer: Buffer, offset: number, length: number, position: number): Promise<{ readonly bytesWritten: number }>;
@@ -8,24 +8,24 @@ export interface DiskFile {
   close(): Promise<void>;
 }
 
-/** What a data directory lies on. Files in production; the simulator brings a disk that tears, lies and fails when a seed says so. */
+/** The storage engine and file system. The simulator substitutes a disk that tears, loses and fails writes. */
 export interface Disk {
-  /** As `openDatabase` promises. */
+  /** Follows the contract of `openDatabase` in classic-level.ts. */
   openDatabase(dataDir: DataDir): Promise<Database>;
-  /** For reading and writing; `how`: 'w+' begins anew, 'r+' rejects with ENOENT when it is not there. */
-  openFile(path: string, how: 'w+' | 'r+'): Promise<DiskFile>;
+  /** Opens a file for reading and writing. 'w+' truncates or creates it, and 'r+' rejects with ENOENT if missing. */
+  openFile(path: string, flags: 'w+' | 'r+'): Promise<DiskFile>;
 }
 
 export type Operation = { readonly type: 'put'; readonly key: string; readonly value: Uint8Array } | { readonly type: 'del'; readonly key: string };
 
-/** A database as far as it is used here. What was written with `sync` is on disk when it resolves; the first error is final. */
+/** An ordered key-value store. A write with `sync` is durable when it resolves. The first error is final. */
 export interface Database {
   get(key: string): Promise<Uint8Array | undefined>;
   getSync(key: string): Uint8Array | undefined;
   put(key: string, value: Uint8Array, options: { readonly sync: true }): Promise<void>;
-  /** All of it or nothing. */
+  /** Applies the operations atomically. */
   batch(operations: Operation[], options: { readonly sync: true }): Promise<void>;
-  /** In key order. */
+  /** Iterates in key order. */
   iterator(range: { readonly gte: string; readonly lt: string }): AsyncIterable<[string, Uint8Array]>;
   clear(): Promise<void>;
   close(): Promise<void>;

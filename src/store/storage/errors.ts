@@ -1,12 +1,14 @@
 /**
- * What is on disk is not what was written there. Never guessed at and never repaired in silence: the node stops and
- * counts for nothing until it is removed and added again with an empty data directory (DESIGN 3.6).
+ * The data on disk differs from what was written. It is never repaired silently. The node leaves the quorum until it is
+ * removed and added again with an empty data directory (allocation rule 26).
  */
-export class DamageError extends Error {
+export class CorruptionError extends Error {
+  /** Logs and command output show this name, so it must not change. */
   override readonly name = 'DamageError';
 }
 
-/** A snapshot file is not what was written: cut short, or a bit of it is another. Nothing of it is to be believed. */
-export class SnapshotDamageError extends Error {
+/** A snapshot file is truncated or altered, and no part of it can be trusted. */
+export class SnapshotCorruptionError extends Error {
+  /** Logs and command output show this name, so it must not change. */
   override readonly name = 'SnapshotDamageError';
 }

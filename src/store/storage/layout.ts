@@ -3,33 +3,39 @@ import { crc32 } from 'node:zlib';
 import { requireKnownLevel } from '../../model/cluster-level.js';
 import { type ConfState, EMPTY_CONF_STATE, type HardState, type Index, type NodeId, type Term } from '../../raft/types.js';
 import type { Identity } from './data-dir.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 
 /**
- * Keys:  identity            whose database this is, tied to the directory's identity.json; from level 1 on what makes 0.1.0 refuse it
- *        owner               from level 1 on: whose database this is, and the level of its cluster
- *        start               where the log begins
- *        hard                term, vote, commit index
- *        applied             the index up to which the state below is applied, its digest (state-digest.ts), the members then
- *        log/<firstIndex>    chunks of the log (chunk.ts)
- *        state/...           the state machine's own keys
+ * The keys of the database:
+ * - `identity`: the node, as in identity.json. From cluster level 1 on, a guard that makes 0.1.0 refuse the database.
+ * - `owner`: the node and the cluster level, from cluster level 1 on.
+ * - `start`: where the log begins.
+ * - `hard`: the term, vote and commit index.
+ * - `applied`: the applied index, with the StateDigest and the configuration at that index.
+ * - `log/<firstIndex>`: the chunks of the log (log-chunk.ts).
+ * - `state/...`: the state machine's records.
  *
- * All but the last two and the guard in `identity` end with a crc32 of what is before it.
+ * The first five records end with a crc32 of their contents, except for the guard.
  */
 export const LOG = 'log/';
 export const STATE = 'state/';
 
-/** Of the database as a whole; each kind of record has its place in it. The second is that of databases with an owner record. */
+/** The format versions of the whole database, without and with an `owner` record. */
 const FORMAT = 2;
 const OWNED_FORMAT = 3;
 const HASH_BYTES = 16;
 
-/** Where the log begins. What was before it had been applied. */
+const DIGEST_BYTES = 16;
+
+/** The digest of no records at all. */
+export const EMPTY_DIGEST: Uint8Array = new Uint8Array(DIGEST_BYTES);
+
+/** Where the log begins. All earlier entries have been applied. */
 export interface LogStart {
   readonly firstIndex: Index;
-  /** Of the entry before; 0 where there was none. */
+  /** The term of the preceding entry, or 0 if there is none. */
   readonly termBefore: Term;
-  /** Of the chunk before: the first chunk of the log names it. */
+  /** The hash of the preceding chunk, to which the log's first chunk is chained. */
   readonly hashBefore: Uint8Array;
 }
 
@@ -44,12 +50,12 @@ export function logKey(firstIndex: Index): string {
 }
 
 export function encodeIdentity({ clusterId, nodeId, nodeUuid }: Identity): Uint8Array {
-  return sealed(Buffer.from(`${FORMAT} ${clusterId} ${nodeId} ${nodeUuid}`));
+  return withChecksum(Buffer.from(`${FORMAT} ${clusterId} ${nodeId} ${nodeUuid}`));
 }
 
 /**
- * The uuid alone. 0.1.0 takes it for a format that it does not read: it refuses the database with a sentence, and does not call it damaged, which
- * would keep newer programs out as well.
+ * The guard is the bare uuid, which 0.1.0 rejects as an unsupported format. It must not look corrupt to 0.1.0, because
+ * the quarantine would lock out newer programs too.
  */
 export function encodeGuard({ nodeUuid }: Identity): Uint8Array {
   return Buffer.from(nodeUuid);
@@ -60,15 +66,15 @@ export function isGuard(bytes: Uint8Array, identity: Identity): boolean {
 }
 
 export function encodeOwner({ clusterId, nodeId, nodeUuid }: Identity, level: number): Uint8Array {
-  return sealed(Buffer.from(`${OWNED_FORMAT} ${clusterId} ${nodeId} ${nodeUuid} ${level}`));
+  return withChecksum(Buffer.from(`${OWNED_FORMAT} ${clusterId} ${nodeId} ${nodeUuid} ${level}`));
 }
 
-/** Throws DamageError when it is not as written, UnknownLevelError when a newer program wrote it. `where`: the database, for people. */
+/** Throws CorruptionError, or UnknownLevelError for a newer program's record. `where` names the database in errors. */
 export function decodeOwner(bytes: Uint8Array, where: string): { readonly identity: Identity; readonly level: number } {
-  const [format, clusterId = '', nodeId, nodeUuid = '', level] = unsealed(bytes, 'owner of the database').toString().split(' ');
-  // Whatever a later format says after it, the level comes fifth.
+  const [format, clusterId = '', nodeId, nodeUuid = '', level] = verifiedBody(bytes, 'owner of the database').toString().split(' ');
+  // The cluster level is the fifth field in all future formats.
   requireKnownLevel(Number(level), where);
-  if (Number(format) !== OWNED_FORMAT) throw new DamageError(`the owner of ${where} is written in format ${format}`);
+  if (Number(format) !== OWNED_FORMAT) throw new CorruptionError(`the owner of ${where} is written in format ${format}`);
   return { identity: { clusterId, nodeId: Number(nodeId), nodeUuid }, level: Number(level) };
 }
 
@@ -78,11 +84,11 @@ export function encodeStart({ firstIndex, termBefore, hashBefore }: LogStart): U
   body.writeUIntBE(firstIndex, 0, 6);
   body.writeUIntBE(termBefore, 6, 6);
   body.set(hashBefore, 12);
-  return sealed(body);
+  return withChecksum(body);
 }
 
 export function decodeStart(bytes: Uint8Array | undefined): LogStart {
-  const body = unsealed(bytes, 'start of the log', 12 + HASH_BYTES);
+  const body = verifiedBody(bytes, 'start of the log', 12 + HASH_BYTES);
   return { firstIndex: body.readUIntBE(0, 6), termBefore: body.readUIntBE(6, 6), hashBefore: Uint8Array.from(body.subarray(12)) };
 }
 
@@ -92,11 +98,11 @@ export function encodeHardState({ term, votedFor, commitIndex }: HardState): Uin
   body.writeUIntBE(term, 0, 6);
   body.writeUIntBE(votedFor ?? 0, 6, 6);
   body.writeUIntBE(commitIndex, 12, 6);
-  return sealed(body);
+  return withChecksum(body);
 }
 
 export function decodeHardState(bytes: Uint8Array | undefined): HardState {
-  const body = unsealed(bytes, 'hard state', 18);
+  const body = verifiedBody(bytes, 'hard state', 18);
   const votedFor = body.readUIntBE(6, 6);
   return { term: body.readUIntBE(0, 6), votedFor: votedFor === 0 ? undefined : votedFor, commitIndex: body.readUIntBE(12, 6) };
 }
@@ -112,14 +118,52 @@ export function encodeApplied({ index, digest, confState }: AppliedRecord): Uint
     at = body.writeUInt16BE(ids.length, at);
     for (const id of ids) at = body.writeUIntBE(id, at, 6);
   }
-  return sealed(body);
+  return withChecksum(body);
 }
 
 export function decodeApplied(bytes: Uint8Array | undefined): AppliedRecord {
-  const body = unsealed(bytes, 'applied index');
+  const body = verifiedBody(bytes, 'applied index');
   const confState = confStateIn(body.subarray(6 + HASH_BYTES));
-  if (confState === undefined) throw new DamageError('the applied index is not as it was written: its members are none, or do not fill it');
+  if (confState === undefined) throw new CorruptionError('the applied index is not as it was written: its member lists are malformed');
   return { index: body.readUIntBE(0, 6), digest: Uint8Array.from(body.subarray(6, 6 + HASH_BYTES)), confState };
+}
+
+/**
+ * An incremental digest of all state records. It is the XOR of one hash per record, so a write costs only as much as it
+ * changes.
+ *
+ * LevelDB does not verify what it reads from its tables, and it can lose a batch from the middle of its log while
+ * keeping later ones. The hash chain detects this for the Raft log, and this digest detects it for the state. A
+ * changed, lost or outdated record does not match the digest saved with the applied index.
+ */
+export class StateDigest {
+  readonly #hashes = new Map<string, Uint8Array>();
+  readonly #digest = Buffer.alloc(DIGEST_BYTES);
+
+  /** An `undefined` value deletes the record. */
+  set(key: string, value: Uint8Array | undefined): void {
+    this.#xor(this.#hashes.get(key));
+    this.#hashes.delete(key);
+    if (value === undefined) return;
+    // The length prefix makes the boundary between key and value unambiguous.
+    const hash = createHash('sha256').update(`${key.length} ${key}`).update(value).digest().subarray(0, DIGEST_BYTES);
+    this.#hashes.set(key, hash);
+    this.#xor(hash);
+  }
+
+  /** A copy of the 16-byte digest. */
+  get value(): Uint8Array {
+    return Uint8Array.from(this.#digest);
+  }
+
+  keys(): Iterable<string> {
+    return this.#hashes.keys();
+  }
+
+  #xor(hash: Uint8Array | undefined): void {
+    if (hash === undefined) return;
+    for (let at = 0; at < DIGEST_BYTES; at += 1) this.#digest[at] = (this.#digest[at] ?? 0) ^ (hash[at] ?? 0);
+  }
 }
 
 function listsOf({ voters, votersOutgoing, learners, learnersNext }: ConfState): readonly (readonly NodeId[])[] {
@@ -143,65 +187,22 @@ function confStateIn(body: Buffer): ConfState | undefined {
   return at === body.length && autoLeave <= 1 ? { voters, votersOutgoing, learners, learnersNext, autoLeave: autoLeave === 1 } : undefined;
 }
 
-function sealed(body: Buffer): Uint8Array {
+function withChecksum(body: Buffer): Uint8Array {
   const bytes = Buffer.alloc(body.length + 4);
   bytes.set(body, 0);
   bytes.writeUInt32BE(crc32(body), body.length);
   return bytes;
 }
 
-/** Without a size: at least as long as what `decodeApplied` reads without asking. */
-function unsealed(bytes: Uint8Array | undefined, what: string, sizeBytes?: number): Buffer {
-  if (bytes === undefined) throw new DamageError(`the ${what} is gone from the database`);
+/** Verifies and strips the crc32. Without `sizeBytes`, the body must cover the fixed fields of `decodeApplied`. */
+function verifiedBody(bytes: Uint8Array | undefined, what: string, sizeBytes?: number): Buffer {
+  if (bytes === undefined) throw new CorruptionError(`the ${what} is gone from the database`);
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const bodyBytes = buffer.length - 4;
   const isSizeRight = sizeBytes === undefined ? bodyBytes > 6 + HASH_BYTES : bodyBytes === sizeBytes;
-  if (!isSizeRight) throw new DamageError(`the ${what} is not as it was written: it is ${buffer.length} bytes long`);
+  if (!isSizeRight) throw new CorruptionError(`the ${what} is not as it was written: it is ${buffer.length} bytes long`);
   const body = buffer.subarray(0, bodyBytes);
   const [crc, wantedCrc] = [crc32(body), buffer.readUInt32BE(bodyBytes)];
-  if (crc !== wantedCrc) throw new DamageError(`the ${what} is not as it was written: its crc is ${crc}, should be ${wantedCrc}`);
+  if (crc !== wantedCrc) throw new CorruptionError(`the ${what} is not as it was written: its crc is ${crc}, should be ${wantedCrc}`);
   return body;
-}
-
-const DIGEST_BYTES = 16;
-
-/** The digest of no records at all. */
-export const EMPTY_DIGEST: Uint8Array = new Uint8Array(DIGEST_BYTES);
-
-/**
- * A digest over all records of the state, kept up to date record by record: the xor of one hash for each, so a write
- * costs what it changes and not what there is.
- *
- * LevelDB does not check what it reads from its tables, and it can lose a batch from the middle of its log and keep the
- * later ones. The log has its chain against that; this is the same for the state: a record that changed, was lost or
- * came back from an old copy does not go with the digest that was written with the applied index.
- */
-export class StateDigest {
-  readonly #hashes = new Map<string, Uint8Array>();
-  readonly #digest = Buffer.alloc(DIGEST_BYTES);
-
-  /** undefined: the record is deleted. */
-  set(key: string, value: Uint8Array | undefined): void {
-    this.#flip(this.#hashes.get(key));
-    this.#hashes.delete(key);
-    if (value === undefined) return;
-    // The length keeps the key and the value apart.
-    const hash = createHash('sha256').update(`${key.length} ${key}`).update(value).digest().subarray(0, DIGEST_BYTES);
-    this.#hashes.set(key, hash);
-    this.#flip(hash);
-  }
-
-  /** 16 bytes; a copy. */
-  get value(): Uint8Array {
-    return Uint8Array.from(this.#digest);
-  }
-
-  /** Of all records. */
-  keys(): Iterable<string> {
-    return this.#hashes.keys();
-  }
-
-  #flip(hash: Uint8Array | undefined): void {
-    for (const [at, byte] of hash?.entries() ?? []) this.#digest[at] = (this.#digest[at] ?? 0) ^ byte;
-  }
 }

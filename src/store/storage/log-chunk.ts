@@ -3,35 +3,35 @@ import { crc32 } from 'node:zlib';
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import type { Entry, EntryType, Index } from '../../raft/types.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 
 /**
- * One record of the log on disk: the entries of one append, side by side.
+ * One record of the log on disk: the entries of one append.
  *
  *   u8 format | u32 count | u48 firstIndex | 16 B hash of the chunk before
  *   | count x (u8 type | u48 term | u32 length | data) | 16 B hash of everything above | u32 crc32 of everything above
  *
- * Numbers are big-endian. The hash before makes a chain: a chunk that was lost, or brought back from an old copy,
- * breaks it. LevelDB's own checksum is not enough: it drops what does not match and says nothing (DESIGN 3.6).
+ * Numbers are big-endian. The hashes form a chain, which a lost or outdated chunk breaks. LevelDB's own checksum is not
+ * enough, because LevelDB silently drops the records that fail it (Raft hazard 36).
  */
 const FORMAT = 2;
 const HEADER_BYTES = 27;
 const ENTRY_HEADER_BYTES = 11;
 const HASH_BYTES = 16;
 const TAIL_BYTES = HASH_BYTES + 4;
-/** By their number on disk. */
+/** The index in this list is the type's code on disk. */
 const ENTRY_TYPES: readonly EntryType[] = ['normal', 'confChange'];
 
 /** The hash before the first chunk. */
 export const CHAIN_START: Uint8Array = new Uint8Array(HASH_BYTES);
 
-export interface Chunk {
+export interface LogChunk {
   readonly entries: readonly Entry[];
   readonly previousHash: Uint8Array;
   readonly hash: Uint8Array;
 }
 
-/** `entries` are contiguous and at least one. */
+/** `entries` must be contiguous and not empty. */
 export function encodeChunk(entries: readonly Entry[], previousHash: Uint8Array): { readonly bytes: Uint8Array; readonly hash: Uint8Array } {
   const first = entries[0];
   assert(first !== undefined, 'a chunk has entries');
@@ -57,18 +57,18 @@ export function encodeChunk(entries: readonly Entry[], previousHash: Uint8Array)
 }
 
 /**
- * Throws DamageError when a single bit of it is not what was written, or it does not begin at `firstIndex`;
- * INVALID_ARGUMENT when it is whole, and of a format that this program does not read.
+ * Throws CorruptionError if the chunk is corrupt or does not start at `firstIndex`, and INVALID_ARGUMENT if it is
+ * intact but has an unsupported format.
  */
-export function decodeChunk(bytes: Uint8Array, firstIndex: Index): Chunk {
+export function decodeChunk(bytes: Uint8Array, firstIndex: Index): LogChunk {
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  const damaged = (what: string): DamageError => new DamageError(`log chunk ${firstIndex}: ${what}`);
-  if (buffer.length < HEADER_BYTES + TAIL_BYTES) throw damaged(`only ${buffer.length} bytes long`);
+  const corrupt = (what: string): CorruptionError => new CorruptionError(`log chunk ${firstIndex}: ${what}`);
+  if (buffer.length < HEADER_BYTES + TAIL_BYTES) throw corrupt(`only ${buffer.length} bytes long`);
   const bodyEnd = buffer.length - TAIL_BYTES;
   const wantedCrc = buffer.readUInt32BE(buffer.length - 4);
   const crc = crc32(buffer.subarray(0, buffer.length - 4));
-  if (crc !== wantedCrc) throw damaged(`crc is ${crc}, should be ${wantedCrc}`);
-  // Only now: a crc that holds says that another version of this program wrote it, and not a flipped bit.
+  if (crc !== wantedCrc) throw corrupt(`crc is ${crc}, should be ${wantedCrc}`);
+  // Check the format AFTER the crc, so that a flipped bit is not mistaken for another version.
   const format = buffer.readUInt8(0);
   if (format !== FORMAT) {
     throw new SeqError(
@@ -77,10 +77,10 @@ export function decodeChunk(bytes: Uint8Array, firstIndex: Index): Chunk {
     );
   }
   const hash = hashOf(buffer.subarray(0, bodyEnd));
-  if (!hash.equals(buffer.subarray(bodyEnd, bodyEnd + HASH_BYTES))) throw damaged('its hash does not match');
-  if (buffer.readUIntBE(5, 6) !== firstIndex) throw damaged(`says it begins at ${buffer.readUIntBE(5, 6)}`);
+  if (!hash.equals(buffer.subarray(bodyEnd, bodyEnd + HASH_BYTES))) throw corrupt('its hash does not match');
+  if (buffer.readUIntBE(5, 6) !== firstIndex) throw corrupt(`says it begins at ${buffer.readUIntBE(5, 6)}`);
   const entries = entriesIn(buffer.subarray(0, bodyEnd), firstIndex);
-  if (entries === undefined) throw damaged('its entries are none, or do not fill it');
+  if (entries === undefined) throw corrupt('its entries are malformed');
   return { entries, previousHash: Uint8Array.from(buffer.subarray(11, HEADER_BYTES)), hash };
 }
 

@@ -1,55 +1,55 @@
 import { assert } from '../../base/assert.js';
 import { type Entry, type Index, sizeOf, type Term } from '../../raft/types.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 import type { LogStart } from './layout.js';
 import { CHAIN_START, decodeChunk, encodeChunk } from './log-chunk.js';
 
-/** Entries kept in memory, in bytes; older chunks are read from the disk when somebody needs them. */
+/** Maximum size of the cached entries. Older chunks are read from disk on demand. */
 const CACHE_BYTES_MAX = 64 * 1024 * 1024;
-/** Chunks that one compaction removes, so that no write takes long; what is left goes with the next ones. */
+/** Maximum chunks removed per compaction, which keeps writes short. Later compactions remove the rest. */
 const COMPACT_CHUNKS_MAX = 10_000;
-/** References to chunks that went are thrown away once they are this many and half of all. */
+/** References to compacted chunks are dropped once there are this many and they fill half of the list. */
 const TRIM_AT = 1_024;
 
-/** Where the log of a new joiner begins. */
-export const BEGINNING: LogStart = { firstIndex: 1, termBefore: 0, hashBefore: CHAIN_START };
+/** The start of an empty log, as on a joining member. */
+export const EMPTY_LOG_START: LogStart = { firstIndex: 1, termBefore: 0, hashBefore: CHAIN_START };
 
-/** Where a chunk lies: entries [firstIndex, lastIndex]. */
+/** Refers to the chunk with the entries [firstIndex, lastIndex]. */
 export interface ChunkRef {
   readonly firstIndex: Index;
   readonly lastIndex: Index;
   readonly hash: Uint8Array;
 }
 
-/** An append worked out and not yet on disk. */
+/** An append that is prepared but not yet on disk. */
 export interface LogChange {
   readonly bytes: Uint8Array;
   readonly added: ChunkRef;
-  /** Replaced by `added`; one of them may have its key. */
+  /** The chunks that `added` replaces. One of them may have the same key as `added`. */
   readonly removed: readonly ChunkRef[];
   readonly entries: readonly Entry[];
-  /** The log before the change is kept up to here, inclusive. */
+  /** The last index that the change leaves intact. */
   readonly keptTo: Index;
 }
 
-/** A compaction worked out and not yet on disk. */
+/** A compaction that is prepared but not yet on disk. */
 export interface Compaction {
   readonly removed: readonly ChunkRef[];
   readonly start: LogStart;
 }
 
-/** The chunks of one log: which there are, and their entries as long as memory allows. Contiguous from its start. */
-export class LevelLog {
+/** An in-memory index of the log's contiguous chunks, with a cache of the newest entries. */
+export class ChunkedLog {
   readonly #readChunk: (firstIndex: Index) => Uint8Array | undefined;
   #start: LogStart;
-  /** From #head on; what is before went with a compaction. */
+  /** The chunks before #head have been compacted. */
   #chunks: ChunkRef[] = [];
   #head = 0;
   #cache: EntryCache;
-  /** The last chunk read from the disk, so that a run of its entries costs one read. A replaced chunk is another object. */
+  /** The last chunk read from disk, so that consecutive entries cost one read. A replaced chunk has a new ChunkRef. */
   #lastRead: { readonly chunk: ChunkRef; readonly entries: readonly Entry[] } | undefined;
 
-  constructor(readChunk: (firstIndex: Index) => Uint8Array | undefined, start: LogStart = BEGINNING) {
+  constructor(readChunk: (firstIndex: Index) => Uint8Array | undefined, start: LogStart = EMPTY_LOG_START) {
     this.#readChunk = readChunk;
     this.#start = start;
     this.#cache = new EntryCache({ firstIndex: start.firstIndex, maxBytes: CACHE_BYTES_MAX });
@@ -63,54 +63,55 @@ export class LevelLog {
     return this.#last?.lastIndex ?? this.#start.firstIndex - 1;
   }
 
-  /** Of the last chunk, or of what was before the log when nothing follows. */
+  /** The hash of the last chunk, or the hash before the log if it is empty. */
   get lastHash(): Uint8Array {
     return this.#last?.hash ?? this.#start.hashBefore;
   }
 
-  /** In order. */
+  /** The chunks in log order. */
   get chunks(): readonly ChunkRef[] {
     return this.#chunks.slice(this.#head);
   }
 
-  /** Hash of the chunk that ends at `index`, also of the last one that was compacted away; undefined when none does. */
+  /** The hash of the chunk that ends at `index`, including the last compacted chunk. `undefined` if none ends there. */
   hashAt(index: Index): Uint8Array | undefined {
     if (index === this.#start.firstIndex - 1) return this.#start.hashBefore;
     const chunk = this.#chunkOf(index);
     return chunk?.lastIndex === index ? chunk.hash : undefined;
   }
 
-  /** Undefined when the log does not know; known from firstIndex - 1 on. */
+  /** Returns `undefined` outside [firstIndex - 1, lastIndex]. */
   termAt(index: Index): Term | undefined {
     return index === this.#start.firstIndex - 1 ? this.#start.termBefore : this.entryAt(index)?.term;
   }
 
-  /** Undefined when the log does not reach there. */
+  /** Returns `undefined` outside [firstIndex, lastIndex]. */
   entryAt(index: Index): Entry | undefined {
     if (index >= this.#cache.firstIndex) return this.#cache.get(index);
     const chunk = this.#chunkOf(index);
     return chunk === undefined ? undefined : this.#read(chunk)[index - chunk.firstIndex];
   }
 
-  /** A chunk found on disk, in index order. Throws DamageError on a hole, a broken chain or a changed bit. */
+  /** Adds the next chunk read from disk. Throws CorruptionError for a gap, a broken chain or a bad checksum. */
   load(firstIndex: Index, bytes: Uint8Array): void {
-    if (firstIndex < this.firstIndex) throw new DamageError(`the log begins at ${this.firstIndex}, but there is a chunk ${firstIndex}`);
-    if (firstIndex !== this.lastIndex + 1) throw new DamageError(`the log has a hole: entry ${this.lastIndex} is followed by ${firstIndex}`);
+    if (firstIndex < this.firstIndex) throw new CorruptionError(`the log begins at ${this.firstIndex}, but there is a chunk ${firstIndex}`);
+    if (firstIndex !== this.lastIndex + 1) throw new CorruptionError(`the log has a hole: entry ${this.lastIndex} is followed by ${firstIndex}`);
     const chunk = decodeChunk(bytes, firstIndex);
-    if (!Buffer.from(chunk.previousHash).equals(this.lastHash)) throw new DamageError(`log chunk ${firstIndex} does not follow the one before it`);
+    if (!Buffer.from(chunk.previousHash).equals(this.lastHash))
+      throw new CorruptionError(`log chunk ${firstIndex} does not follow the one before it`);
     this.#add({ firstIndex, lastIndex: firstIndex + chunk.entries.length - 1, hash: chunk.hash }, chunk.entries);
   }
 
-  /** Works out how `entries` change the log: they replace everything from the index of the first one on. */
+  /** Prepares an append that replaces the log from the first entry's index on. */
   prepare(entries: readonly Entry[]): LogChange {
     const first = entries[0];
     assert(first !== undefined && first.index >= this.firstIndex && first.index <= this.lastIndex + 1, 'appends are contiguous');
-    // From the end: an append mostly replaces nothing.
+    // Search from the end, because most appends replace nothing.
     let keptCount = this.#chunks.length;
     while (keptCount > this.#head && (this.#chunks[keptCount - 1]?.lastIndex ?? 0) >= first.index) keptCount -= 1;
     const removed = this.#chunks.slice(keptCount);
     const cut = removed[0];
-    // A conflict inside a chunk: what it keeps is written again, in one chunk with what is new.
+    // After a conflict inside a chunk, its surviving entries are rewritten in one chunk with the new entries.
     const kept = cut === undefined ? [] : this.#read(cut).slice(0, first.index - cut.firstIndex);
     const all = [...kept, ...entries];
     const before = keptCount > this.#head ? this.#chunks[keptCount - 1]?.hash : undefined;
@@ -119,14 +120,14 @@ export class LevelLog {
     return { bytes, added: { firstIndex, lastIndex: firstIndex + all.length - 1, hash }, removed, entries: all, keptTo: first.index - 1 };
   }
 
-  /** The change is on disk. */
+  /** Applies a prepared append once it is on disk. */
   commit({ added, removed, entries }: LogChange): void {
     this.#chunks.length -= removed.length;
     this.#cache.cutFrom(added.firstIndex);
     this.#add(added, entries);
   }
 
-  /** Works out which chunks lie entirely in [firstIndex, to]. Undefined: none does. */
+  /** Prepares the removal of the chunks entirely within [firstIndex, to]. Returns `undefined` if there are none. */
   prepareCompaction(to: Index): Compaction | undefined {
     let end = this.#head;
     while (end - this.#head < COMPACT_CHUNKS_MAX && (this.#chunks[end]?.lastIndex ?? Infinity) <= to) end += 1;
@@ -137,7 +138,7 @@ export class LevelLog {
     return { removed: this.#chunks.slice(this.#head, end), start: { firstIndex: last.lastIndex + 1, termBefore, hashBefore: last.hash } };
   }
 
-  /** It is on disk. */
+  /** Applies a prepared compaction once it is on disk. */
   commitCompaction({ removed, start }: Compaction): void {
     this.#head += removed.length;
     this.#start = start;
@@ -148,7 +149,7 @@ export class LevelLog {
     this.#head = 0;
   }
 
-  /** The log is empty on disk, and begins there. */
+  /** Resets to an empty log at `start`, once the log on disk has been emptied. */
   restart(start: LogStart): void {
     this.#start = start;
     this.#chunks = [];
@@ -166,7 +167,7 @@ export class LevelLog {
     this.#cache.add(entries);
   }
 
-  /** The entries of a chunk: from memory when all of them are there. */
+  /** Returns a chunk's entries, from the cache if it has all of them. */
   #read(chunk: ChunkRef): readonly Entry[] {
     if (chunk.firstIndex >= this.#cache.firstIndex) {
       const entries: Entry[] = [];
@@ -179,9 +180,9 @@ export class LevelLog {
     }
     if (this.#lastRead?.chunk === chunk) return this.#lastRead.entries;
     const bytes = this.#readChunk(chunk.firstIndex);
-    if (bytes === undefined) throw new DamageError(`log chunk ${chunk.firstIndex} is gone`);
+    if (bytes === undefined) throw new CorruptionError(`log chunk ${chunk.firstIndex} is gone`);
     const { entries, hash } = decodeChunk(bytes, chunk.firstIndex);
-    if (!Buffer.from(hash).equals(chunk.hash)) throw new DamageError(`log chunk ${chunk.firstIndex} is not the one that was written`);
+    if (!Buffer.from(hash).equals(chunk.hash)) throw new CorruptionError(`log chunk ${chunk.firstIndex} is not the one that was written`);
     this.#lastRead = { chunk, entries };
     return entries;
   }
@@ -199,8 +200,8 @@ export class LevelLog {
   }
 }
 
-/** The newest entries of a log, as many as `maxBytes` allow: it has everything from `firstIndex` on. */
-export class EntryCache {
+/** Caches the newest entries of a log, up to `maxBytes`. It has every entry from `firstIndex` on. */
+class EntryCache {
   readonly #maxBytes: number;
   readonly #entries = new Map<Index, Entry>();
   #firstIndex: Index;
@@ -213,7 +214,7 @@ export class EntryCache {
     this.#lastIndex = firstIndex - 1;
   }
 
-  /** The lowest index in it; above the log's last when it holds nothing. */
+  /** The lowest cached index, or an index beyond the log if the cache is empty. */
   get firstIndex(): Index {
     return this.#firstIndex;
   }
@@ -222,30 +223,30 @@ export class EntryCache {
     return this.#entries.get(index);
   }
 
-  /** At the end. The oldest go when they no longer fit, but the last one always stays. */
+  /** Appends entries and evicts the oldest to fit the limit. The last entry always stays. */
   add(entries: readonly Entry[]): void {
     for (const entry of entries) {
       this.#entries.set(entry.index, entry);
       this.#bytes += sizeOf(entry);
       this.#lastIndex = entry.index;
     }
-    while (this.#bytes > this.#maxBytes && this.#firstIndex < this.#lastIndex) this.#forget(this.#firstIndex++);
+    while (this.#bytes > this.#maxBytes && this.#firstIndex < this.#lastIndex) this.#evict(this.#firstIndex++);
   }
 
-  /** Everything from `index` on was replaced. */
+  /** Drops the entries from `index` on, which were replaced. */
   cutFrom(index: Index): void {
-    for (let at = index; at <= this.#lastIndex; at += 1) this.#forget(at);
+    for (let at = index; at <= this.#lastIndex; at += 1) this.#evict(at);
     this.#firstIndex = Math.min(this.#firstIndex, index);
     this.#lastIndex = Math.min(this.#lastIndex, index - 1);
   }
 
-  /** Everything before `index` was compacted away. */
+  /** Drops the entries before `index`, which were compacted. */
   cutBefore(index: Index): void {
-    while (this.#firstIndex < index) this.#forget(this.#firstIndex++);
+    while (this.#firstIndex < index) this.#evict(this.#firstIndex++);
     this.#lastIndex = Math.max(this.#lastIndex, index - 1);
   }
 
-  #forget(index: Index): void {
+  #evict(index: Index): void {
     const entry = this.#entries.get(index);
     if (entry === undefined) return;
     this.#entries.delete(index);

@@ -3,34 +3,35 @@ import { hasCode } from '../../base/errors.js';
 import type { Index, NodeId, Term } from '../../raft/types.js';
 import { realDisk } from './classic-level.js';
 import type { Disk, DiskFile } from './database.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 
-/** What must at least be in the database: written only after the database has it. */
+/** A lower bound on the database's contents. It is written only AFTER the database has them. */
 export interface Mark {
   readonly term: Term;
   readonly votedFor: NodeId | undefined;
   /** The log reaches at least this far. */
   readonly lastIndex: Index;
-  /** Hash of the chunk that ends there; undefined when none ends there. */
+  /** The hash of the chunk that ends at `lastIndex`, or `undefined` if none ends there. */
   readonly lastHash: Uint8Array | undefined;
 }
 
 const EMPTY: Mark = { term: 0, votedFor: undefined, lastIndex: 0, lastHash: undefined };
 
 /**
- *   u8 format | u8 has hash | u48 sequence | u48 term | u48 votedFor (0 none) | u48 lastIndex | 16 B hash | u32 crc32
+ * Layout of a slot:
+ * u8 format | u8 has hash | u48 sequence | u48 term | u48 votedFor (0 none) | u48 lastIndex | 16 B hash | u32 crc32
  *
- * Two slots are written in turn, so that a torn write leaves the one before.
+ * Writes alternate between two slots, so that a torn write leaves the previous mark intact.
  */
 const FORMAT = 1;
 const SLOT_BYTES = 512;
 const CRC_AT = 42;
-/** No file was ever written so often; one more would not fit. */
+/** No real file reaches this sequence number, and the next one would overflow. */
 const SEQUENCE_MAX = 2 ** 48 - 1;
 
 /**
- * A second, small memory outside the database of how far it was written (DESIGN 3.6): a database that lost its tail,
- * its last vote or all of itself is told by it. It may lag by one write, and never leads.
+ * A small file outside the database that records how far the database was written. It reveals a database that lost its
+ * last entries, its last vote, or everything. It may lag by one write but is never ahead.
  */
 export class Marker {
   readonly #file: DiskFile;
@@ -44,7 +45,7 @@ export class Marker {
     this.mark = mark;
   }
 
-  /** Begins anew: what a start that was cut short left there is gone. */
+  /** Creates the file, overwriting any leftover of an interrupted start. */
   static async create(path: string, mark = EMPTY, disk: Pick<Disk, 'openFile'> = realDisk): Promise<Marker> {
     const marker = new Marker(await disk.openFile(path, 'w+'), 0, mark);
     try {
@@ -56,11 +57,11 @@ export class Marker {
     }
   }
 
-  /** Throws DamageError when there is none, or neither slot can be believed. */
+  /** Throws CorruptionError if the file is missing or both slots are invalid. */
   static async open(path: string, disk: Pick<Disk, 'openFile'> = realDisk): Promise<Marker> {
     const file = await disk.openFile(path, 'r+').catch((cause: unknown) => {
-      // Any other reason says nothing about the data.
-      throw hasCode(cause, 'ENOENT') ? new DamageError(`the marker file ${path} is gone`, { cause }) : cause;
+      // Other errors do not indicate corrupt data.
+      throw hasCode(cause, 'ENOENT') ? new CorruptionError(`the marker file ${path} is gone`, { cause }) : cause;
     });
     const buffer = Buffer.alloc(2 * SLOT_BYTES);
     const { bytesRead } = await file.read(buffer, 0, buffer.length, 0).catch(async (error: unknown) => {
@@ -71,16 +72,16 @@ export class Marker {
     const newest = slots.filter((slot) => slot !== undefined).sort((one, other) => other.sequence - one.sequence)[0];
     if (newest === undefined) {
       await file.close();
-      throw new DamageError(`the marker file ${path} has no slot that can be read`);
+      throw new CorruptionError(`the marker file ${path} has no slot that can be read`);
     }
     return new Marker(file, newest.sequence, newest.mark);
   }
 
-  /** Resolves when the mark is on disk. One call at a time, and none after one that rejected. */
+  /** Resolves when the mark is on disk. Calls must not overlap or follow a failed call. */
   async write(mark: Mark): Promise<void> {
     this.#sequence += 1;
     const { bytesWritten } = await this.#file.write(encode(this.#sequence, mark), 0, SLOT_BYTES, (this.#sequence % 2) * SLOT_BYTES);
-    // A disk that is nearly full takes a part and calls it a success.
+    // A nearly full disk can report a partial write as a success.
     if (bytesWritten !== SLOT_BYTES) throw new Error(`the marker must be written whole, the disk took ${bytesWritten} of ${SLOT_BYTES} bytes`);
     await this.#file.datasync();
     this.mark = mark;

@@ -16,10 +16,10 @@ import {
 } from '../../raft/types.js';
 import { levelFrom } from '../state/records.js';
 import { LEVEL_KEY } from '../state/state.js';
-import { asDamage, realDisk } from './classic-level.js';
+import { toCorruption, realDisk } from './classic-level.js';
 import type { DataDir, Identity } from './data-dir.js';
 import type { Database, Disk, Operation } from './database.js';
-import { DamageError } from './errors.js';
+import { CorruptionError } from './errors.js';
 import {
   decodeApplied,
   decodeHardState,
@@ -39,11 +39,20 @@ import {
   STATE,
   StateDigest,
 } from './layout.js';
-import { BEGINNING, type ChunkRef, LevelLog } from './log.js';
+import { EMPTY_LOG_START, type ChunkRef, ChunkedLog } from './log.js';
 import { Marker } from './marker.js';
 
-export interface Opened {
-  readonly storage: LevelStorage;
+/** Every initial member starts with this entry, so it is committed. */
+const BOOTSTRAP_ENTRY: EntryId = { index: 1, term: 1 };
+
+/**
+ * How to initialize a new data directory. An initial member (`founding`) starts as if it had installed an empty
+ * snapshot at index 1 with these voters. A `joining` member starts empty and needs a snapshot from the leader.
+ */
+export type InitMode = { readonly type: 'founding'; readonly voters: readonly NodeId[] } | { readonly type: 'joining' };
+
+export interface OpenedStorage {
+  readonly storage: DiskStorage;
   readonly hardState: HardState;
   readonly appliedIndex: Index;
   /** The members as of `appliedIndex`. */
@@ -52,23 +61,41 @@ export interface Opened {
   readonly state: ReadonlyMap<string, Uint8Array>;
 }
 
+interface StorageParts {
+  readonly database: Database;
+  readonly marker: Marker;
+  readonly log: ChunkedLog;
+  readonly digest: StateDigest;
+  readonly hardState: HardState;
+  readonly appliedIndex: Index;
+  readonly identity: Identity;
+  /** The cluster level of the stored state. */
+  readonly level: number;
+}
+
+interface LoadedParts extends StorageParts {
+  readonly confState: ConfState;
+  /** The state machine's keys, without their prefix, in key order. */
+  readonly state: ReadonlyMap<string, Uint8Array>;
+}
+
 /**
- * Log, hard state and applied state of one node in one LevelDB (level-records.ts). Every write is synced; mixing in
- * unsynced ones would let a later write survive an earlier one (raft.md hazard 35). The first error is the last thing it does.
+ * Stores a node's log, hard state and applied state in one database (layout.ts). Every write is synced, because a later
+ * write could otherwise survive an earlier one (Raft hazard 35). Nothing is written after the first error.
  */
-export class LevelStorage implements RaftStorage {
+export class DiskStorage implements RaftStorage {
   readonly #database: Database;
   readonly #marker: Marker;
-  readonly #log: LevelLog;
+  readonly #log: ChunkedLog;
   #identity: Identity;
-  /** Of the cluster: from 1 on 0.1.0 must not open this database. */
+  /** The cluster level. From 1 on, release 0.1.0 must not open this database. */
   #level: number;
   #digest: StateDigest;
   #hardState: HardState;
-  /** As on disk. */
+  /** The applied index on disk. */
   #appliedIndex: Index;
-  /** The marker's write for the batch before; it is done before the next batch is acknowledged. */
-  #marking: Promise<void> = Promise.resolve();
+  /** The marker write for the previous batch. It completes before the next batch is acknowledged. */
+  #markerWrite: Promise<void> = Promise.resolve();
   readonly #onFatal: (error: unknown) => void;
   #isFailed = false;
 
@@ -85,15 +112,14 @@ export class LevelStorage implements RaftStorage {
   }
 
   /**
-   * Opens and checks everything; makes it as `begin` says where the directory is new. Throws DamageError when anything is
-   * missing or not as written, INVALID_ARGUMENT when another process holds the directory or another version of this
-   * program wrote it; an error of the disk stays what it is. `onFatal` hears of a failure in the background, which no
-   * write can reject with: the process must end at once.
+   * Opens and verifies the storage, or initializes a new directory according to `mode`. Throws CorruptionError if data
+   * is missing or corrupt, and INVALID_ARGUMENT if the directory is in use or has an unsupported format. System errors
+   * pass through. `onFatal` receives failures of background writes, after which the process must exit.
    */
-  static async open(dataDir: DataDir, begin: Begin, onFatal: (error: unknown) => void, disk: Disk = realDisk): Promise<Opened> {
-    const parts = await openParts(dataDir, begin, disk);
+  static async open(dataDir: DataDir, mode: InitMode, onFatal: (error: unknown) => void, disk: Disk = realDisk): Promise<OpenedStorage> {
+    const parts = await openParts(dataDir, mode, disk);
     const { hardState, appliedIndex, confState, state } = parts;
-    return { storage: new LevelStorage(parts, onFatal), hardState, appliedIndex, confState, state };
+    return { storage: new DiskStorage(parts, onFatal), hardState, appliedIndex, confState, state };
   }
 
   get firstIndex(): Index {
@@ -109,7 +135,7 @@ export class LevelStorage implements RaftStorage {
   }
 
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[] {
-    assert(from >= this.firstIndex, 'what was compacted away is not read');
+    assert(from >= this.firstIndex, 'compacted entries are not read');
     const found: Entry[] = [];
     let leftBytes = maxBytes;
     for (let index = from; index <= to; index += 1) {
@@ -123,33 +149,33 @@ export class LevelStorage implements RaftStorage {
   }
 
   async write(batch: StorageBatch): Promise<void> {
-    await this.#orNeverAgain(() => this.#write(batch));
+    await this.#failStop(() => this.#write(batch));
   }
 
   async install(batch: InstallBatch): Promise<void> {
-    await this.#orNeverAgain(async () => {
-      await this.#marking;
+    await this.#failStop(async () => {
+      await this.#markerWrite;
       await this.#install(batch);
     });
   }
 
-  /** For a forced recovery (level-reidentify.ts): from here on it is the database of that one. */
+  /** Changes the database's identity during a forced recovery (snapshot/recover.ts). */
   async reidentify(identity: Identity): Promise<void> {
-    await this.#orNeverAgain(async () => {
-      await this.#marking;
-      await this.#database.batch([...ownershipOf(identity, this.#level)], { sync: true });
+    await this.#failStop(async () => {
+      await this.#markerWrite;
+      await this.#database.batch([...identityWrites(identity, this.#level)], { sync: true });
       this.#identity = identity;
     });
   }
 
   async close(): Promise<void> {
-    // Nothing that was acknowledged rests on it: a vote waited for its mark, and after an append the marker may lag.
-    await this.#marking.catch(() => undefined);
+    // A failure is harmless here. Votes have already waited for their mark, and the mark of an append may lag.
+    await this.#markerWrite.catch(() => undefined);
     await this.#database.close();
     await this.#marker.close();
   }
 
-  async #orNeverAgain(act: () => Promise<void>): Promise<void> {
+  async #failStop(act: () => Promise<void>): Promise<void> {
     assert(!this.#isFailed, 'nothing is written after a failed write');
     try {
       await act();
@@ -163,7 +189,7 @@ export class LevelStorage implements RaftStorage {
     assert(compactTo === undefined || compactTo <= this.#appliedIndex, 'only what is applied on disk is compacted away');
     const change = entries.length === 0 ? undefined : this.#log.prepare(entries);
     assert(change === undefined || change.keptTo >= this.#appliedIndex, 'what is applied on disk is never replaced');
-    // Of what was applied, the commit index on disk may lag behind: what it does not reach stays until it does.
+    // The commit index on disk may lag behind the applied index, and compaction must not pass it.
     const { commitIndex } = hardState ?? this.#hardState;
     const compaction = compactTo === undefined ? undefined : this.#log.prepareCompaction(Math.min(compactTo, commitIndex));
     const operations: Operation[] = [];
@@ -173,15 +199,16 @@ export class LevelStorage implements RaftStorage {
     if (applied !== undefined) {
       for (const { key, value } of applied.writes) this.#digest.set(key, value);
       operations.push(...applied.writes.map(toOperation), put('applied', encodeApplied({ ...applied, digest: this.#digest.value })));
-      operations.push(...this.#levelled(applied.writes.find(({ key }) => key === LEVEL_KEY)?.value));
+      operations.push(...this.#setClusterLevel(applied.writes.find(({ key }) => key === LEVEL_KEY)?.value));
     }
-    if (operations.length === 0) return this.#marking;
+    if (operations.length === 0) return this.#markerWrite;
 
-    // The mark of the write before is on disk before this one is acknowledged, so it lags by one at most. Both go at once,
-    // unless something is taken away: where the log will be shorter for a moment, the marker steps back BEFORE; it never leads.
-    if (compaction !== undefined || (change !== undefined && change.keptTo < this.#log.lastIndex)) await this.#marking;
+    // The previous mark must be on disk before this write is acknowledged, so that the marker lags by at most one
+    // write. Both are written in parallel unless entries are removed. The marker must never be ahead of the log, so it
+    // steps back BEFORE a truncation.
+    if (compaction !== undefined || (change !== undefined && change.keptTo < this.#log.lastIndex)) await this.#markerWrite;
     if (change !== undefined && change.keptTo < this.#marker.mark.lastIndex) await this.#stepBackTo(change.keptTo);
-    await Promise.all([this.#marking, this.#database.batch(operations, { sync: true })]);
+    await Promise.all([this.#markerWrite, this.#database.batch(operations, { sync: true })]);
     const isVote = hardState !== undefined && (hardState.term !== this.#hardState.term || hardState.votedFor !== this.#hardState.votedFor);
     if (hardState !== undefined) this.#hardState = hardState;
     if (applied !== undefined) this.#appliedIndex = applied.index;
@@ -189,15 +216,15 @@ export class LevelStorage implements RaftStorage {
     if (change !== undefined) this.#log.commit(change);
     if (change === undefined && !isVote) return;
 
-    this.#marking = this.#mark();
-    // A vote is remembered twice BEFORE it is spoken; the marker of an append may lag by one write.
-    if (isVote) await this.#marking;
-    // The next write awaits it and rejects too, but there may be none for a long time.
-    else this.#marking.catch(this.#onFatal);
+    this.#markerWrite = this.#mark();
+    // A vote must be in the database and the marker BEFORE it is sent. The mark of an append may lag by one write.
+    if (isVote) await this.#markerWrite;
+    // Report a failure now, because the next write, which would also notice it, may be far off.
+    else this.#markerWrite.catch(this.#onFatal);
   }
 
   async #install({ index, term, confState, hardState, state }: InstallBatch): Promise<void> {
-    assert(index >= this.#appliedIndex, 'a snapshot takes back nothing that was applied');
+    assert(index >= this.#appliedIndex, 'a snapshot is not older than the applied state');
     assert(hardState.commitIndex === index, 'a snapshot is committed, and nothing follows it');
     const digest = new StateDigest();
     for (const [key, value] of state) digest.set(key, value);
@@ -210,25 +237,25 @@ export class LevelStorage implements RaftStorage {
       ...gone,
       ...[...state].map(([key, value]) => toOperation({ key, value })),
       put('applied', encodeApplied({ index, confState, digest: digest.value })),
-      ...this.#levelled(state.get(LEVEL_KEY)),
+      ...this.#setClusterLevel(state.get(LEVEL_KEY)),
     ];
 
-    // What the marker says must be true of the old log and of the new one, whichever a crash leaves.
+    // The mark must hold for both the old and the new log, because a crash can leave either.
     if (this.#marker.mark.lastIndex >= index) await this.#stepBackTo(index);
     await this.#database.batch(operations, { sync: true });
     this.#hardState = hardState;
     this.#appliedIndex = index;
     this.#digest = digest;
     this.#log.restart(start);
-    this.#marking = this.#mark();
-    await this.#marking;
+    this.#markerWrite = this.#mark();
+    await this.#markerWrite;
   }
 
-  /** The state's level changes who may open the database, in the very write that brings it. Undefined: the level stays. */
-  #levelled(record: Uint8Array | undefined): readonly Operation[] {
+  /** Returns the identity writes for a new cluster level. They lock out older releases in the same atomic batch. */
+  #setClusterLevel(record: Uint8Array | undefined): readonly Operation[] {
     if (record === undefined) return [];
     this.#level = levelFrom(record);
-    return ownershipOf(this.#identity, this.#level);
+    return identityWrites(this.#identity, this.#level);
   }
 
   async #stepBackTo(lastIndex: Index): Promise<void> {
@@ -241,86 +268,39 @@ export class LevelStorage implements RaftStorage {
   }
 }
 
-function put(key: string, value: Uint8Array): Operation {
-  return { type: 'put', key, value };
-}
-
-function ownershipOf(identity: Identity, level: number): readonly Operation[] {
-  if (level === 0) return [put('identity', encodeIdentity(identity))];
-  return [put('identity', encodeGuard(identity)), put('owner', encodeOwner(identity, level))];
-}
-
-function toOperation({ key, value }: StateWrite): Operation {
-  return value === undefined ? { type: 'del', key: `${STATE}${key}` } : put(`${STATE}${key}`, value);
-}
-
-function toDeletion({ firstIndex }: ChunkRef): Operation {
-  return { type: 'del', key: logKey(firstIndex) };
-}
-
-/**
- * What a new data directory is made as. founding: one of the first members, as if a snapshot of nothing at index 1 with
- * these voters had been installed. joining: empty, so that it can only ever begin with a snapshot of a leader.
- */
-export type Begin = { readonly type: 'founding'; readonly voters: readonly NodeId[] } | { readonly type: 'joining' };
-
-/** What every founder begins with: all of them have it, so it is committed. */
-const FOUNDING: EntryId = { index: 1, term: 1 };
-
-/** What an open storage is made of. */
-export interface StorageParts {
-  readonly database: Database;
-  readonly marker: Marker;
-  readonly log: LevelLog;
-  readonly digest: StateDigest;
-  readonly hardState: HardState;
-  readonly appliedIndex: Index;
-  readonly identity: Identity;
-  /** Of the cluster, as the state has it. */
-  readonly level: number;
-}
-
-export interface FoundParts extends StorageParts {
-  readonly confState: ConfState;
-  /** The state machine's keys, without their prefix, in key order. */
-  readonly state: ReadonlyMap<string, Uint8Array>;
-}
-
-/** Opens and checks everything, or makes it. Throws as `LevelStorage.open`. */
-export async function openParts(dataDir: DataDir, begin: Begin, disk: Disk): Promise<FoundParts> {
+/** Opens and verifies the database and the marker, or creates them. Throws like `DiskStorage.open`. */
+async function openParts(dataDir: DataDir, mode: InitMode, disk: Disk): Promise<LoadedParts> {
   const database = await disk.openDatabase(dataDir);
   let marker: Marker | undefined;
   let isNew = false;
   try {
-    // Asked again under the lock: since it was asked before, another start may have made everything and voted.
+    // Check again under the lock, because another process may have created everything and voted in the meantime.
     isNew = await dataDir.isNew();
     const level = isNew ? 0 : await checkIdentity(database, dataDir);
-    marker = isNew ? await make(dataDir, { database, disk }, begin) : await Marker.open(dataDir.markerPath, disk);
+    marker = isNew ? await initialize(dataDir, { database, disk }, mode) : await Marker.open(dataDir.markerPath, disk);
     return { ...(await load(database, marker)), identity: dataDir.identity, level };
   } catch (error) {
     await database.close();
     await marker?.close();
-    throw isNew ? error : asDamage(error, `the database ${dataDir.databasePath} cannot be read`);
+    throw isNew ? error : toCorruption(error, `the database ${dataDir.databasePath} cannot be read`);
   }
 }
 
-/** Names a log that begins after a snapshot, as the hash of a chunk names what is before the next: no other state has it. */
-export function startAfter({ index, term }: EntryId, digest: Uint8Array): LogStart {
-  const hashBefore = createHash('sha256').update(`snapshot ${index} ${term} `).update(digest).digest().subarray(0, EMPTY_DIGEST.length);
-  return { firstIndex: index + 1, termBefore: term, hashBefore };
-}
-
-async function make(dataDir: DataDir, { database, disk }: { readonly database: Database; readonly disk: Disk }, begin: Begin): Promise<Marker> {
-  const { start, hardState, confState } = beginning(begin);
-  // Unsynced, but in the same file as the synced write that follows.
+async function initialize(
+  dataDir: DataDir,
+  { database, disk }: { readonly database: Database; readonly disk: Disk },
+  mode: InitMode,
+): Promise<Marker> {
+  const { start, hardState, confState } = initialState(mode);
+  // The clear is not synced, but it goes to the same file as the synced write that follows.
   await database.clear();
   const applied = { index: start.firstIndex - 1, digest: EMPTY_DIGEST, confState };
   await database.batch(
     [
-      { type: 'put', key: 'identity', value: encodeIdentity(dataDir.identity) },
-      { type: 'put', key: 'start', value: encodeStart(start) },
-      { type: 'put', key: 'applied', value: encodeApplied(applied) },
-      { type: 'put', key: 'hard', value: encodeHardState(hardState) },
+      put('identity', encodeIdentity(dataDir.identity)),
+      put('start', encodeStart(start)),
+      put('applied', encodeApplied(applied)),
+      put('hard', encodeHardState(hardState)),
     ],
     { sync: true },
   );
@@ -335,36 +315,36 @@ async function make(dataDir: DataDir, { database, disk }: { readonly database: D
   }
 }
 
-function beginning(begin: Begin): { readonly start: LogStart; readonly hardState: HardState; readonly confState: ConfState } {
-  if (begin.type === 'joining') return { start: BEGINNING, hardState: INITIAL_HARD_STATE, confState: EMPTY_CONF_STATE };
-  assert(begin.voters.length > 0, 'a cluster is founded by at least one voter');
-  const voters = [...begin.voters].sort((one, other) => one - other);
+function initialState(mode: InitMode): { readonly start: LogStart; readonly hardState: HardState; readonly confState: ConfState } {
+  if (mode.type === 'joining') return { start: EMPTY_LOG_START, hardState: INITIAL_HARD_STATE, confState: EMPTY_CONF_STATE };
+  assert(mode.voters.length > 0, 'a cluster is bootstrapped with at least one voter');
+  const voters = [...mode.voters].sort((one, other) => one - other);
   return {
-    start: startAfter(FOUNDING, EMPTY_DIGEST),
-    hardState: { term: FOUNDING.term, votedFor: undefined, commitIndex: FOUNDING.index },
+    start: startAfter(BOOTSTRAP_ENTRY, EMPTY_DIGEST),
+    hardState: { term: BOOTSTRAP_ENTRY.term, votedFor: undefined, commitIndex: BOOTSTRAP_ENTRY.index },
     confState: { ...EMPTY_CONF_STATE, voters },
   };
 }
 
-/** Resolves with the level of the cluster that wrote it. */
+/** Verifies that the database belongs to this directory, and returns its cluster level. */
 async function checkIdentity(database: Database, { identity, next, databasePath }: DataDir): Promise<number> {
   const [found, owner] = [await database.get('identity'), await database.get('owner')];
   if (found !== undefined && owner === undefined && isGuard(found, identity))
     throw new SeqError('INVALID_ARGUMENT', `the database ${databasePath} has format 1, this program reads 2 and 3: use the version that wrote it`);
   const owned = owner && decodeOwner(owner, `the database ${databasePath}`);
-  const isOf = (one: Identity): boolean => {
+  const belongsTo = (one: Identity): boolean => {
     if (found === undefined) return false;
     if (owned === undefined) return Buffer.from(found).equals(encodeIdentity(one));
     return isGuard(found, one) && Buffer.from(encodeOwner(owned.identity, 0)).equals(encodeOwner(one, 0));
   };
-  if (!isOf(identity) && (next === undefined || !isOf(next)))
-    throw new DamageError(`the database ${databasePath} is not the one that identity.json speaks of`);
+  if (!belongsTo(identity) && (next === undefined || !belongsTo(next)))
+    throw new CorruptionError(`the database ${databasePath} does not match identity.json`);
   return owned?.level ?? 0;
 }
 
-async function load(database: Database, marker: Marker): Promise<Omit<FoundParts, 'identity' | 'level'>> {
+async function load(database: Database, marker: Marker): Promise<Omit<LoadedParts, 'identity' | 'level'>> {
   const start = decodeStart(await database.get('start'));
-  const log = new LevelLog((firstIndex) => readChunk(database, firstIndex), start);
+  const log = new ChunkedLog((firstIndex) => readChunk(database, firstIndex), start);
   for await (const [key, value] of database.iterator({ gte: LOG, lt: `${LOG}~` })) log.load(Number(key.slice(LOG.length)), value);
   const hardState = decodeHardState(await database.get('hard'));
   const applied = decodeApplied(await database.get('applied'));
@@ -378,7 +358,7 @@ async function load(database: Database, marker: Marker): Promise<Omit<FoundParts
     state.set(key.slice(STATE.length), value);
     digest.set(key.slice(STATE.length), value);
   }
-  if (!Buffer.from(applied.digest).equals(digest.value)) throw new DamageError(`the state is not as it was written at entry ${applied.index}`);
+  if (!Buffer.from(applied.digest).equals(digest.value)) throw new CorruptionError(`the state is not as it was written at entry ${applied.index}`);
   return { database, marker, log, digest, hardState, appliedIndex: applied.index, confState: applied.confState, state };
 }
 
@@ -386,27 +366,51 @@ function readChunk(database: Database, firstIndex: Index): Uint8Array | undefine
   try {
     return database.getSync(logKey(firstIndex));
   } catch (error) {
-    throw asDamage(error, `log chunk ${firstIndex} cannot be read`);
+    throw toCorruption(error, `log chunk ${firstIndex} cannot be read`);
   }
 }
 
-/** What was compacted away had been applied, and that needs it to be committed. */
-function checkWithin(log: LevelLog, index: Index, what: string): void {
-  if (index > log.lastIndex) throw new DamageError(`the log ends at ${log.lastIndex} but ${index} ${what}`);
-  if (index < log.firstIndex - 1) throw new DamageError(`the log begins at ${log.firstIndex} but only ${index} ${what}`);
+/** The commit and applied indexes must lie within the log, because only applied entries are compacted. */
+function checkWithin(log: ChunkedLog, index: Index, what: string): void {
+  if (index > log.lastIndex) throw new CorruptionError(`the log ends at ${log.lastIndex} but ${index} ${what}`);
+  if (index < log.firstIndex - 1) throw new CorruptionError(`the log begins at ${log.firstIndex} but only ${index} ${what}`);
 }
 
-/** The database must hold at least what the marker says: a lost tail or a lost vote is told here. */
-function checkAgainstMarker(log: LevelLog, { term, votedFor }: HardState, { mark }: Marker): void {
+/** Detects a lost log tail or a lost vote. The database must contain at least what the marker records. */
+function checkAgainstMarker(log: ChunkedLog, { term, votedFor }: HardState, { mark }: Marker): void {
   if (mark.term > term || (mark.term === term && mark.votedFor !== undefined && mark.votedFor !== votedFor)) {
-    throw new DamageError(
+    throw new CorruptionError(
       `a vote was lost: the database says term ${term}, vote ${votedFor ?? 'none'}; the marker term ${mark.term}, vote ${mark.votedFor ?? 'none'}`,
     );
   }
-  if (mark.lastIndex > log.lastIndex) throw new DamageError(`the log lost its end: it reaches ${log.lastIndex}, the marker says ${mark.lastIndex}`);
-  // A marker that lags may speak of what was compacted away since.
+  if (mark.lastIndex > log.lastIndex)
+    throw new CorruptionError(`the log lost its end: it reaches ${log.lastIndex}, the marker says ${mark.lastIndex}`);
+  // A lagging marker may refer to a chunk that has since been compacted.
   if (mark.lastHash === undefined || mark.lastIndex < log.firstIndex - 1) return;
   const hash = log.hashAt(mark.lastIndex);
   if (hash === undefined || !Buffer.from(hash).equals(mark.lastHash))
-    throw new DamageError(`the log is not the one that was written: entry ${mark.lastIndex} differs`);
+    throw new CorruptionError(`the log is not the one that was written: entry ${mark.lastIndex} differs`);
+}
+
+/** Starts the hash chain after a snapshot with a hash that is unique to the snapshot's position and state. */
+function startAfter({ index, term }: EntryId, digest: Uint8Array): LogStart {
+  const hashBefore = createHash('sha256').update(`snapshot ${index} ${term} `).update(digest).digest().subarray(0, EMPTY_DIGEST.length);
+  return { firstIndex: index + 1, termBefore: term, hashBefore };
+}
+
+function put(key: string, value: Uint8Array): Operation {
+  return { type: 'put', key, value };
+}
+
+function identityWrites(identity: Identity, level: number): readonly Operation[] {
+  if (level === 0) return [put('identity', encodeIdentity(identity))];
+  return [put('identity', encodeGuard(identity)), put('owner', encodeOwner(identity, level))];
+}
+
+function toOperation({ key, value }: StateWrite): Operation {
+  return value === undefined ? { type: 'del', key: `${STATE}${key}` } : put(`${STATE}${key}`, value);
+}
+
+function toDeletion({ firstIndex }: ChunkRef): Operation {
+  return { type: 'del', key: logKey(firstIndex) };
 }

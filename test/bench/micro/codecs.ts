@@ -2,7 +2,7 @@ import { bench, group, summary } from 'mitata';
 import { NO_VERSION } from '../../../src/model/version.js';
 import { decodeOpsFrame, decodeOpsReply, encodeOpsFrame, encodeOpsReply } from '../../../src/rpc/codec/exchange.js';
 import { versionToWire } from '../../../src/rpc/codec/model.js';
-import { type Column, ColumnRoom } from '../../../src/rpc/codec/protobuf.js';
+import { type Column, ColumnBuffer } from '../../../src/rpc/codec/protobuf.js';
 import { OpsFrame, OpsReply } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { sink } from './sink.js';
 
@@ -12,8 +12,8 @@ const FIRST = 1_000_000;
 
 /** A frame and its reply, of OPS operations, every other one with a floor: by hand, and by the generated code, which is the baseline. */
 export function codecs(): void {
-  const uids = new ColumnRoom({ width: 8, lengthMax: OPS });
-  const floors = { values: new ColumnRoom({ width: 8, lengthMax: OPS }), places: new ColumnRoom({ width: 4, lengthMax: OPS }), length: OPS / 2 };
+  const uids = new ColumnBuffer({ width: 8, lengthMax: OPS });
+  const floors = { values: new ColumnBuffer({ width: 8, lengthMax: OPS }), places: new ColumnBuffer({ width: 4, lengthMax: OPS }), length: OPS / 2 };
   const writeFrame = (): Buffer => {
     for (let place = 0; place < OPS; place++) {
       uids.put(place, FIRST + place, 0);

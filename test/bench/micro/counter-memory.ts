@@ -33,14 +33,14 @@ console.log(`an untouched section: ${((inUse().bytes - touchedBytes) / untouched
 
 function open(): SectionCounters {
   const section = new SectionCounters({ uidCount: UIDS_PER_SECTION, base: 0n as Seq, maxSeq: MAX_SEQ });
-  section.near.limit = section.limitUpTo(MAX_SEQ);
+  section.hot.limit = section.limitUpTo(MAX_SEQ);
   return section;
 }
 
 /** Slot by slot through all sections, so that pages of different sections are allocated in turns. */
 function touch(all: readonly SectionCounters[]): void {
   for (let slot = 0; slot < UIDS_PER_SECTION; slot++) {
-    for (const section of all) if (section.near.take(slot as Slot, 1, -1) < 0) section.next(slot as Slot, 1);
+    for (const section of all) if (section.hot.take(slot as Slot, 1, -1) < 0) section.next(slot as Slot, 1);
   }
 }
 

@@ -68,7 +68,7 @@ function addToPlain(plain: readonly BigUint64Array[], uids: Uint32Array): bigint
 function takeAtOnce(allocators: readonly SectionAllocator[], uids: Uint32Array): number {
   let taken = 0;
   for (const uid of uids) {
-    const last = allocators[Math.floor(uid / UIDS_PER_SECTION)]?.near.take((uid % UIDS_PER_SECTION) as Slot, 1, -1) ?? -1;
+    const last = allocators[Math.floor(uid / UIDS_PER_SECTION)]?.hot.take((uid % UIDS_PER_SECTION) as Slot, 1, -1) ?? -1;
     if (last < 0) throw new Error('what was warmed is taken at once');
     taken += last;
   }
@@ -77,7 +77,7 @@ function takeAtOnce(allocators: readonly SectionAllocator[], uids: Uint32Array):
 
 function currentAtOnce(allocators: readonly SectionAllocator[], uids: Uint32Array): number {
   let sum = 0;
-  for (const uid of uids) sum += allocators[Math.floor(uid / UIDS_PER_SECTION)]?.near.current((uid % UIDS_PER_SECTION) as Slot, -1) ?? 0;
+  for (const uid of uids) sum += allocators[Math.floor(uid / UIDS_PER_SECTION)]?.hot.current((uid % UIDS_PER_SECTION) as Slot, -1) ?? 0;
   return sum;
 }
 

@@ -1,6 +1,6 @@
 import { bench, group, summary } from 'mitata';
 import { planAssignment, planRebalance } from '../../../src/arbiter/planner.js';
-import { candidate, holdings, situationOf } from '../../unit/arbiter/fixture.js';
+import { candidate, ownedRanges, plannerInputOf } from '../../unit/arbiter/fixture.js';
 import { sink } from './sink.js';
 
 const SECTIONS = 42_950;
@@ -10,11 +10,11 @@ const ALLOCS = 300;
 export function planner(): void {
   const allocs = Array.from({ length: ALLOCS }, (_, index) => candidate(`a${String(index).padStart(3, '0')}`));
   const each = Math.floor(SECTIONS / ALLOCS);
-  const fresh = situationOf({ allocs, held: holdings([SECTIONS, undefined]) });
+  const fresh = plannerInputOf({ allocs, held: ownedRanges([SECTIONS, undefined]) });
   const [first] = allocs;
-  const owned = holdings(...allocs.map(({ incarnation }) => [each, incarnation] as const));
-  const oneDead = situationOf({ allocs, held: owned, expired: first === undefined ? [] : [first.incarnation] });
-  const level = situationOf({ allocs, held: owned });
+  const owned = ownedRanges(...allocs.map(({ incarnation }) => [each, incarnation] as const));
+  const oneDead = plannerInputOf({ allocs, held: owned, expired: first === undefined ? [] : [first.incarnation] });
+  const level = plannerInputOf({ allocs, held: owned });
   group(`plans for ${SECTIONS} sections and ${ALLOCS} AllocSvrs`, () => {
     summary(() => {
       bench('dealt in turn', () => sink(Array.from({ length: SECTIONS }, (_, section) => ({ section, to: allocs[section % ALLOCS] })))).baseline(

@@ -5,7 +5,10 @@ import { dirname, join } from 'node:path';
 export const ENTRIES = { client: 'src/client/client', testing: 'src/client/testing' } as const;
 
 /** Types without an exported name, of options for the project's own tests: nobody else has a value of them. */
-const OWN: Readonly<Record<string, string>> = { 'src/rpc/wire': 'export type Wire = object;', 'src/rpc/transport': 'export type Wire = object;' };
+const OWN: Readonly<Record<string, string>> = {
+  'src/rpc/wire': 'export type Wire = object;',
+  'src/rpc/transport': 'export type Transport = object;',
+};
 
 /** What takes the place of some text in one of the declarations. */
 export interface Edit {

@@ -6,6 +6,7 @@ import type { examineConfig } from '../../../src/config/config.js';
 import type { keysOf } from '../../../src/config/keys.js';
 import type { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
 import type { JSON_SHAPES } from '../../cli/json-shapes.js';
+import { projectRoot } from '../../project-root.js';
 
 interface Said {
   readonly code: number;
@@ -24,20 +25,29 @@ export interface Version {
   readonly run: (...args: readonly string[]) => Promise<Said>;
 }
 
-/** The version that is built in `root`. The released one has these modules, and this one goes by its own types. */
+/** The modules that export what `Version` needs, below `dist`. */
+const MODULES = ['src/cli/command-tree', 'test/cli/json-shapes', 'src/config/config', 'src/config/schema', 'src/config/keys', 'src/cli/program'];
+const RELEASED_MODULES = ['command-tree', 'json-shapes', 'config', 'config-keys', 'program'].map((name) => `src/cli/${name}`);
+
+interface Exports {
+  readonly COMMANDS: typeof COMMANDS;
+  readonly JSON_SHAPES: typeof JSON_SHAPES;
+  readonly CONFIG_SCHEMAS: typeof CONFIG_SCHEMAS;
+  readonly examineConfig: typeof examineConfig;
+  readonly keysOf: typeof keysOf;
+  readonly runProgram: typeof runProgram;
+}
+
+/** The version that is built in `root`: this project, or the released program. */
 export async function loadVersion(root: string): Promise<Version> {
-  const load = async (path: string): Promise<unknown> => import(pathToFileURL(join(root, 'dist', 'src', 'cli', path)).href);
-  const tree = (await load('command-tree.js')) as { readonly COMMANDS: typeof COMMANDS };
-  const { JSON_SHAPES: shapes } = (await load('json-shapes.js')) as { readonly JSON_SHAPES: typeof JSON_SHAPES };
-  const config = (await load('config.js')) as { readonly CONFIG_SCHEMAS: typeof CONFIG_SCHEMAS; readonly examineConfig: typeof examineConfig };
-  const keys = (await load('config-keys.js')) as { readonly keysOf: typeof keysOf };
-  const program = (await load('program.js')) as { readonly runProgram: typeof runProgram };
+  const paths = (root === projectRoot ? MODULES : RELEASED_MODULES).map((name) => pathToFileURL(join(root, 'dist', `${name}.js`)).href);
+  const program: Exports = Object.assign({}, ...(await Promise.all(paths.map((path) => import(path)))));
   return {
-    commands: tree.COMMANDS,
-    shapes,
-    examineConfig: config.examineConfig,
-    configSchemas: config.CONFIG_SCHEMAS,
-    configKeysOf: keys.keysOf,
+    commands: program.COMMANDS,
+    shapes: program.JSON_SHAPES,
+    examineConfig: program.examineConfig,
+    configSchemas: program.CONFIG_SCHEMAS,
+    configKeysOf: program.keysOf,
     run: async (...args) => {
       let out = '';
       let talk = '';

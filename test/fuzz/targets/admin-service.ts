@@ -1,5 +1,5 @@
-import { AlarmBoard } from '../../../src/model/alarms.js';
-import { changed, type ConfChange, encodeConfChange, type Tracked, trackedFrom } from '../../../src/raft/conf-change.js';
+import { ActiveAlarms } from '../../../src/model/alarms.js';
+import { applyChange, type ConfChange, encodeConfChange, type Tracked, trackedFrom } from '../../../src/raft/conf-change.js';
 import type { RaftCore } from '../../../src/raft/core.js';
 import type { Progress } from '../../../src/raft/progress.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
@@ -53,7 +53,7 @@ export const adminServiceTarget: Target = {
       };
       // The state is another object after each restore, so it is asked for each time.
       const administered: AdministeredNode = Object.defineProperty(own as unknown as AdministeredNode, 'state', { get: () => node.state });
-      const alarms = new AlarmBoard();
+      const alarms = new ActiveAlarms();
       return [
         storeAdminService({
           node: administered,
@@ -121,7 +121,7 @@ class Group implements GroupPort {
   }
 
   changeMembers(change: ConfChange): Promise<{ readonly result: Result }> {
-    const next = changed(this.#tracked, change, LIMITS);
+    const next = applyChange(this.#tracked, change, LIMITS);
     if ('refused' in next) return Promise.resolve({ result: { type: 'refused', code: 'INVALID_ARGUMENT', why: next.refused } });
     const result = this.#node.watch.run({ index: 1, term: 1, type: 'confChange', data: encodeConfChange(change), confChange: change });
     mustHold(result.type !== 'refused', 'what the leader tried first is not refused when it is applied');

@@ -1,7 +1,7 @@
 import { parseDurationMs } from '../../../src/base/duration.js';
 import { messageOf } from '../../../src/base/errors.js';
 import { COMMANDS } from '../../../src/cli/command-tree.js';
-import { parseConnection, parseFormat, parseWhole } from '../../../src/cli/connection.js';
+import { parseConnection, parseFormat, parseInteger } from '../../../src/cli/connection.js';
 import { chooseCommand } from '../../../src/cli/program.js';
 import { parsePpm } from '../../../src/config/fields.js';
 import { splitAddress } from '../../../src/model/address.js';
@@ -103,7 +103,7 @@ async function parse(args: readonly string[]): Promise<Outcome> {
 /** What every option parser says of one word: a value, or INVALID_ARGUMENT. */
 function valueOf(word: string): Outcome {
   const parsers: readonly (() => unknown)[] = [
-    () => parseWhole('--count', word),
+    () => parseInteger('--count', word),
     () => parseDurationMs(word),
     () => parsePpm(word),
     () => splitAddress(word),
@@ -113,7 +113,7 @@ function valueOf(word: string): Outcome {
     () => parseConnection({ endpoints: 'h:1', timeout: word, output: 'json' }),
   ];
   const taken = parsers.map((parser) => (outcomeOf(() => void parser()) === 'ok' ? 'v' : '.')).join('');
-  const at = parsers[0] === undefined || !taken.startsWith('v') ? undefined : parseWhole('--count', word);
+  const at = parsers[0] === undefined || !taken.startsWith('v') ? undefined : parseInteger('--count', word);
   mustHold(at === undefined || Number.isSafeInteger(at), 'a whole number is one');
   return `value ${taken}`;
 }

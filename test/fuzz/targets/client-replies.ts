@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events';
 import { unreachable } from '../../../src/base/assert.js';
-import { Stopper } from '../../../src/base/cancellation.js';
+import { Canceller } from '../../../src/base/cancellation.js';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { RoutingCache } from '../../../src/client/routing/table.js';
@@ -24,7 +24,7 @@ const CALLS = ['next', 'next', 'nextMany', 'current', 'advance', 'getRoute'] as 
 const ANSWERS = { next: 'OpsReply', nextMany: 'OpsReply', current: 'OpsReply', advance: 'AdvanceResponse', getRoute: 'GetRouteResponse' } as const;
 const ERROR = 64;
 const COUNT = 3;
-const SCOPE: AttemptScope = { stopError: undefined, signal: new Stopper(), attempt: () => ({ timeoutMs: 100, signal: new Stopper() }) };
+const SCOPE: AttemptScope = { stopError: undefined, signal: new Canceller(), attempt: () => ({ timeoutMs: 100, signal: new Canceller() }) };
 const NO_REPLY = { places: [], epoch: 0n, epochs: [], seqs: [], inexact: [], errors: [], routing: undefined, routingDelta: undefined };
 const NUMBERS = ['1', '3', '4', '6', '7', '9', '10', '12', '0', '9223372036854775807', '9223372036854775808'];
 const WORDS: Words = {

@@ -3,7 +3,7 @@ import { SectionCounters } from '../../../src/alloc/counters/counters.js';
 import { OwnedSections } from '../../../src/alloc/counters/owned-sections.js';
 import { checkPage, slotCountOf } from '../../../src/alloc/counters/page.js';
 import type { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
-import { Handover } from '../../../src/alloc/handoff/handoff.js';
+import { HandoffCoordinator } from '../../../src/alloc/handoff/handoff.js';
 import { pullOver } from '../../../src/alloc/handoff/service.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Seq, type Slot, toEpoch, toSectionId } from '../../../src/model/ids.js';
@@ -61,7 +61,7 @@ export const handoff: Target = {
       },
     });
     const clock = new VirtualClock();
-    const handover = new Handover({
+    const handover = new HandoffCoordinator({
       id: parseAllocId('b'),
       clock,
       random: new SeededRandom(1),

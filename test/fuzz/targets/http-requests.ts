@@ -1,8 +1,8 @@
 import type { SeqRange } from '../../../src/client/client.js';
 import type { Backend } from '../../../src/gateway/endpoints.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
-import { parseBody, readHead, wantedBy } from '../../../src/gateway/request.js';
-import { HttpRefusal } from '../../../src/gateway/response.js';
+import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/request.js';
+import { HttpError } from '../../../src/gateway/response.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
 import type { Cost } from '../../../src/rpc/auth/authenticator.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
@@ -105,7 +105,7 @@ async function outcomeOfRequest(
   bytes: Buffer,
 ): Promise<Outcome> {
   try {
-    const { route, path } = wantedBy(head, true);
+    const { endpoint: route, path } = matchEndpoint(head, true);
     const { query, timeoutMs } = readHead(head, route, GATEWAY_LIMITS);
     const body = parseBody(bytes, head.headers);
     const call = {
@@ -118,7 +118,7 @@ async function outcomeOfRequest(
     mustHold(typeof answer === 'object', 'an answer is an object');
     return `ok ${route.name}`;
   } catch (error) {
-    return error instanceof HttpRefusal ? `${error.status} ${error.message}` : refusalOf(error);
+    return error instanceof HttpError ? `${error.status} ${error.message}` : refusalOf(error);
   }
 }
 

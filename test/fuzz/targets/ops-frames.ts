@@ -4,7 +4,7 @@ import { unreachable } from '../../../src/base/assert.js';
 import { locate } from '../../../src/model/geometry.js';
 import { parseUid } from '../../../src/model/ids.js';
 import type { OpsFrame, OpsReply } from '../../../src/rpc/codec/exchange.js';
-import { ExchangeStage, FakeStream, frameOf, type FrameOptions, type Op } from '../../unit/alloc/api/exchange-fixture.js';
+import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op } from '../../unit/alloc/api/exchange-fixture.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
 import { randomMessage, typeOf } from '../messages.js';
@@ -28,7 +28,7 @@ export const opsFrames: Target = {
   shape: { parts: 'frames', payload: 'proto' },
   generate: (random) => packFrames(Array.from({ length: 1 + random.below(12) }, () => randomStep(random))),
   async feed(input) {
-    const stage = new ExchangeStage();
+    const stage = new ExchangeFixture();
     await stage.start();
     const numbers = new Numbers(stage);
     const watches: StreamWatch[] = [];
@@ -55,7 +55,7 @@ export const opsFrames: Target = {
     for (let passedMs = 0; passedMs < ALL_OVER_MS && watches.some(({ isWaiting }) => isWaiting); passedMs += 250) await stage.clock.elapse(250);
     for (const watch of watches) watch.checkAnswered();
     const openCount = watches.filter(({ isOver }) => !isOver).length;
-    mustHold(stage.service.exchangeFigures.streamCount === openCount, 'a stream that is over is forgotten');
+    mustHold(stage.service.exchangeStats.streamCount === openCount, 'a stream that is over is forgotten');
     const [bug] = [...stage.bugs, ...stage.fatal];
     if (bug !== undefined) throw bug instanceof Error ? bug : new Broken(`a stream brought about ${inspect(bug)}`);
     stage.node.stop();
@@ -87,7 +87,7 @@ function likely<Value>(choices: readonly [Value, ...Value[]] | readonly Value[],
   return choices[Math.min(random.below(choices.length), random.below(choices.length))] as Value;
 }
 
-function act({ store }: ExchangeStage, step: Step, { stream }: StreamWatch): void {
+function act({ store }: ExchangeFixture, step: Step, { stream }: StreamWatch): void {
   switch (step) {
     case 'hold raises':
       return void store.held.add('raise');
@@ -134,7 +134,7 @@ class StreamWatch {
   readonly #byId = new Map<number, Sent>();
   #isGone = false;
 
-  constructor(stage: ExchangeStage, numbers: Numbers, place: number) {
+  constructor(stage: ExchangeFixture, numbers: Numbers, place: number) {
     this.place = place;
     this.#numbers = numbers;
     // The server's own listener comes after this one: a frame counts as taken when it is looked at.
@@ -204,11 +204,11 @@ class StreamWatch {
 
 /** Every number that left, by uid. */
 class Numbers {
-  readonly #stage: ExchangeStage;
+  readonly #stage: ExchangeFixture;
   readonly #ranges = new Map<bigint, { readonly first: bigint; readonly last: bigint }[]>();
   readonly #returned = new Map<bigint, bigint>();
 
-  constructor(stage: ExchangeStage) {
+  constructor(stage: ExchangeFixture) {
     this.#stage = stage;
   }
 

@@ -5,7 +5,7 @@ import { crc32 } from 'node:zlib';
 import type { Message } from '../../../src/raft/message.js';
 import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../src/rpc/codec/peer.js';
 import { Lane } from '../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { Handlers } from '../../../src/rpc/server/server.js';
+import { Handlers } from '../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../src/store/peer/transport.js';
 import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.js';
 import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.js';
@@ -137,7 +137,7 @@ function anyFrame(random: SeededRandom): Buffer {
     case 1:
       return messagesFrame(append(1, 2, Uint8Array.of(1, 2, 3), 1 + random.below(9)), heartbeat(1, 2));
     case 2:
-      return deliverRequest.seal({ frame: { $case: 'checkpoint', value: { appliedIndex: 100n, stateHash: 'ab'.repeat(16) } } });
+      return deliverRequest.encode({ frame: { $case: 'checkpoint', value: { appliedIndex: 100n, stateHash: 'ab'.repeat(16) } } });
     case 3: {
       const entries = entriesOf(random);
       const [first, last] = [entries[0], entries.at(-1)];
@@ -155,11 +155,11 @@ function snapshotFrames(random: SeededRandom): Buffer[] {
   const sha256 = createHash('sha256').update(snapshot.data).digest();
   const totalBytes = random.chance(0.9) ? snapshot.data.length : SNAPSHOT_BYTES_MAX;
   const offer = offerToWire({ term: 5, at: snapshot, confState: snapshot.confState, totalBytes, sha256, transferId: 'f'.repeat(32) });
-  const hello = snapshotRequest.seal({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
-  const frames = [hello, snapshotRequest.seal({ frame: { $case: 'offer', value: offer } })];
+  const hello = snapshotRequest.encode({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
+  const frames = [hello, snapshotRequest.encode({ frame: { $case: 'offer', value: offer } })];
   for (let at = 0; at < snapshot.data.length; at += 1_000) {
     const data = Buffer.from(snapshot.data.subarray(at, at + 1_000));
-    frames.push(snapshotRequest.seal({ frame: { $case: 'chunk', value: { offsetBytes: BigInt(at), data } } }));
+    frames.push(snapshotRequest.encode({ frame: { $case: 'chunk', value: { offsetBytes: BigInt(at), data } } }));
   }
   return frames;
 }

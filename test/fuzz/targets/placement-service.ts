@@ -52,7 +52,7 @@ export const placementServiceTarget: Target = {
 /** An arbiter that takes every wish that names sections of the set. */
 function placementOn(node: StageNode): PlacementPort {
   return {
-    heldBy: undefined,
+    blockedBy: undefined,
     plan: () => [],
     move: ({ firstSection, sectionCount }, toAllocId) => {
       if (sectionCount < 1 || firstSection + sectionCount > node.state.sections.length)

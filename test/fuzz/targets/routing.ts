@@ -51,7 +51,7 @@ function takeTable(cache: RoutingCache, payload: Uint8Array): Outcome {
     const table = tableFromWire(wire);
     const again = tableFromWire(common.RoutingTable.decode(bytesOf(table)));
     mustHold(JSON.stringify(again, bigints) === JSON.stringify(table, bigints), 'a table that was read is written as it was');
-    return `ok table ${cache.absorb(table)}`;
+    return `ok table ${cache.apply(table)}`;
   });
 }
 
@@ -62,7 +62,7 @@ function takeDelta(cache: RoutingCache, payload: Uint8Array): Outcome {
     const delta = deltaFromWire(wire);
     const again = deltaFromWire(common.RoutingDelta.decode(common.RoutingDelta.encode(deltaToWire(delta)).finish()));
     mustHold(JSON.stringify(again, bigints) === JSON.stringify(delta, bigints), 'a delta that was read is written as it was');
-    return `ok delta ${cache.absorbDelta(delta)}`;
+    return `ok delta ${cache.applyDelta(delta)}`;
   });
 }
 

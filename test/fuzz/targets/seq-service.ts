@@ -1,6 +1,6 @@
 import { AllocService } from '../../../src/alloc/api/service.js';
 import { AllocNode } from '../../../src/alloc/node.js';
-import { AlarmBoard } from '../../../src/model/alarms.js';
+import { ActiveAlarms } from '../../../src/model/alarms.js';
 import { locate } from '../../../src/model/geometry.js';
 import { parseAllocId, parseUid } from '../../../src/model/ids.js';
 import type {
@@ -11,7 +11,7 @@ import type {
   NextRequest,
   NextResponse,
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers } from '../../../src/rpc/server/server.js';
+import { Handlers } from '../../../src/rpc/server/service.js';
 import { FakeStore } from '../../unit/alloc/fake-store.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
@@ -74,7 +74,7 @@ export const seqService: Target = {
     });
     await node.start({ address: 'a:1' });
     const bugs = noBugs();
-    const services = new AllocService({ node, clock, version: '1.0.0', isStrict: false, alarms: new AlarmBoard() }).services(
+    const services = new AllocService({ node, clock, version: '1.0.0', isStrict: false, alarms: new ActiveAlarms() }).services(
       new Handlers({ clock, onBug: bugs.onBug }),
     );
     const counters = new Counters(store);

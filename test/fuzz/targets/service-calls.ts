@@ -1,5 +1,4 @@
-import { Handlers } from '../../../src/rpc/server/server.js';
-import type { Service } from '../../../src/rpc/server/service.js';
+import { Handlers, type Service } from '../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
 import { Call, type Method, noBugs } from '../calls.js';
 import { unpackFrames } from '../frames.js';

@@ -6,7 +6,7 @@ import { recoverState } from '../../../src/store/snapshot/restart-state.js';
 import { memberFromWire } from '../../../src/store/state/command-codec.js';
 import { stateFrom } from '../../../src/store/state/records.js';
 import { Replica } from '../../../src/store/state/replica.js';
-import { DamageError } from '../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../src/store/storage/errors.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { INIT, run, TestReplica } from '../../unit/store/fixture.js';
 import { randomCommand } from '../../unit/store/state/random-command.js';
@@ -56,8 +56,8 @@ function reasonOf(input: Uint8Array): Outcome {
   }
 }
 
-function refusedWith(error: unknown): DamageError {
-  if (error instanceof DamageError) return error;
+function refusedWith(error: unknown): CorruptionError {
+  if (error instanceof CorruptionError) return error;
   throw error;
 }
 
@@ -70,7 +70,7 @@ function checkServed({ state }: Replica): void {
     state.windowsOf({ allocId, incarnation });
     state.incomingOf({ allocId, incarnation });
   }
-  state.holdings();
+  state.ownedRanges();
 }
 
 function recovered(replica: Replica): Outcome {

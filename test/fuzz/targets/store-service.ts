@@ -1,4 +1,5 @@
-import { assignmentOf, storeRouteService, storeService, Watchers } from '../../../src/store/api/store-service.js';
+import { assignmentOf, storeRouteService, storeService } from '../../../src/store/api/store-service.js';
+import { Watchers } from '../../../src/store/api/watchers.js';
 import type { StoreNode } from '../../../src/store/node.js';
 import { type Method, randomCall } from '../calls.js';
 import { packFrames } from '../frames.js';
@@ -19,7 +20,7 @@ export const storeServiceTarget: Target = {
       const storeNode = node as unknown as StoreNode;
       const watchers = new Watchers({ assignmentOf: (caller) => assignmentOf(storeNode, caller), version: () => node.state.version });
       node.afterProposal = () => watchers.push();
-      const authority = { mayRenew: () => true, heard: () => undefined, heardMsAgo: () => 5 };
+      const authority = { mayRenew: () => true, recordRenewal: () => undefined, heardMsAgo: () => 5 };
       return [storeService({ node: storeNode, authority, watchers, handlers, clock }), storeRouteService(storeNode, handlers)];
     }),
 };

@@ -4,7 +4,7 @@ import { type Geometry, sectionCountOf } from '../../../src/model/geometry.js';
 import type { AllocId, Epoch, SectionId, Seq } from '../../../src/model/ids.js';
 import type { RoutingTable, StoreEndpoint } from '../../../src/model/routing.js';
 import { NO_SETS } from '../../../src/model/sets.js';
-import type { WindowRun } from '../../../src/model/window.js';
+import type { WindowRange } from '../../../src/model/window.js';
 import type {
   Assignment,
   Caller,
@@ -29,7 +29,7 @@ interface Section {
 }
 
 /**
- * A StoreSvr in memory that keeps the rules of DESIGN 3.1 for AllocSvr 'a', and whose replies a test can fail, or hold
+ * A StoreSvr in memory that keeps the allocation rules for AllocSvr 'a', and whose replies a test can fail, or hold
  * on the way back: a held reply was decided when the request came in.
  */
 export class FakeStore implements StorePort {
@@ -37,6 +37,8 @@ export class FakeStore implements StorePort {
   readonly sections: Section[] = Array.from({ length: 4 }, () => ({ owner: undefined, epoch: 0, base: 0n, maxSeq: 0n, isLeaving: false }));
   raiseBy = 100n;
   stores: readonly StoreEndpoint[] = [];
+  /** The addresses of AllocSvrs that a real client is to reach, by id. */
+  readonly addresses = new Map<string, string>();
   leaseMs = 3000;
   generation = 1000;
   version = 1;
@@ -83,12 +85,20 @@ export class FakeStore implements StorePort {
     for (const reply of due) reply.deliver();
   }
 
+  /** Ends every fault and delivers all held replies. */
+  heal(): void {
+    this.failures.clear();
+    this.lost.clear();
+    this.held.clear();
+    for (const reply of this.#replies.splice(0)) reply.deliver();
+  }
+
   assignment(): Assignment {
     const ids = ['a', 'b'];
     const table: RoutingTable = {
       version: { generation: this.generation, value: this.version },
       geometry: this.geometry,
-      allocs: ids.map((id) => ({ id: id as AllocId, address: `${id}:1`, zone: '' })),
+      allocs: ids.map((id) => ({ id: id as AllocId, address: this.addresses.get(id) ?? `${id}:1`, zone: '' })),
       stores: this.stores,
       runs: this.sections.map(({ owner, epoch }) => ({
         sectionCount: 1,
@@ -96,7 +106,7 @@ export class FakeStore implements StorePort {
         epoch: epoch as Epoch,
       })),
     };
-    const windows: WindowRun[] = [];
+    const windows: WindowRange[] = [];
     for (const [index, { owner, epoch, base, maxSeq, isLeaving }] of this.sections.entries()) {
       if (owner !== 'a') continue;
       windows.push({
@@ -130,7 +140,7 @@ export class FakeStore implements StorePort {
     return this.#answer('raise', () => raises.map((ask) => this.#raiseOne(ask)));
   }
 
-  /** Takes note, as DESIGN's drain does: `isDraining` sections are not handed out by a test after it. */
+  /** Accepts the drain and reports that there is no successor. */
   drain(): Promise<Draining> {
     return this.#answer('drain', () => ({ assignment: this.assignment(), successorCount: 0 }));
   }

@@ -1,13 +1,14 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../src/alloc/events.js';
 import { AllocNode } from '../../../src/alloc/node.js';
-import type { Current, Patience, Taken } from '../../../src/alloc/types.js';
+import type { Current, WaitContext, Allocation } from '../../../src/alloc/types.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.js';
 import { NO_SETS } from '../../../src/model/sets.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
 import { FakeStore, SUPERSEDED, UNKNOWN } from './fake-store.js';
+import { expectRecovery } from './recovery.js';
 
 describe('AllocNode', () => {
   let clock: VirtualClock;
@@ -32,12 +33,17 @@ describe('AllocNode', () => {
     if (sections.length > 0) store.assign('a', ...sections);
     await node.start({ address: 'a:1' });
   };
-  const patience = (waitMs = 1000): Patience => ({ deadlineMs: clock.nowMs() + waitMs, isCancelled: () => false });
-  const ask = (section: number, { slot = 0, count = 1, floor = 0n } = {}) => ({ section: section as SectionId, slot: slot as Slot, count, floor });
+  const context = (waitMs = 1000): WaitContext => ({ deadlineMs: clock.nowMs() + waitMs, isCancelled: () => false });
+  const request = (section: number, { slot = 0, count = 1, floor = 0n } = {}) => ({
+    section: section as SectionId,
+    slot: slot as Slot,
+    count,
+    floor,
+  });
   /** The first number, or the error code. Never waits: a call that would is a failure of the test. */
   const next = (section: number, options = {}): bigint | string => {
     try {
-      const taken = node.next(ask(section, options), patience());
+      const taken = node.next(request(section, options), context());
       if (taken instanceof Promise) throw new Error('it waits');
       return taken.first;
     } catch (error) {
@@ -47,7 +53,7 @@ describe('AllocNode', () => {
   };
   const refusal = (section: number, options = {}): SeqError => {
     try {
-      void node.next(ask(section, options), patience());
+      void node.next(request(section, options), context());
     } catch (error) {
       if (SeqError.is(error)) return error;
       throw error;
@@ -57,21 +63,21 @@ describe('AllocNode', () => {
   /** The call's outcome, for a call that may wait. */
   const later = async (section: number, options = {}, waitMs = 1000): Promise<bigint | string> => {
     try {
-      return (await node.next(ask(section, options), patience(waitMs))).first;
+      return (await node.next(request(section, options), context(waitMs))).first;
     } catch (error) {
       if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
       throw error;
     }
   };
   const current = (section: number, slot = 0): Current => {
-    const answer = node.current({ section: section as SectionId, slot: slot as Slot, floor: 0n }, patience());
+    const answer = node.current({ section: section as SectionId, slot: slot as Slot, floor: 0n }, context());
     if (answer instanceof Promise) throw new Error('it waits');
     return answer;
   };
   /** AllocSvr b fetches the counters, as the successor of a planned move does. */
-  const handOver = (section: number, allocId = 'b', epoch = 1): Promise<void> => {
+  const handOff = (section: number, allocId = 'b', epoch = 1): Promise<void> => {
     const sections = [{ section: section as SectionId, epoch: epoch as Epoch, has: new Map() }];
-    return node.source.pull({ allocId: allocId as AllocId, sections }, { write: () => Promise.resolve(), isCancelled: () => false });
+    return node.sender.pull({ allocId: allocId as AllocId, sections }, { write: () => Promise.resolve(), isCancelled: () => false });
   };
   const typesOf = () => events.map(({ type }) => type);
 
@@ -82,7 +88,10 @@ describe('AllocNode', () => {
     fatal = [];
     node = make();
   });
-  afterEach(() => node.stop());
+  afterEach(async () => {
+    await expectRecovery({ node, store, clock });
+    node.stop();
+  });
 
   describe('when it starts', () => {
     it('registers until the store answers, then serves with its first lease', async () => {
@@ -214,13 +223,13 @@ describe('AllocNode', () => {
     });
 
     describe('does not count any more', () => {
-      const upsets: Record<string, readonly [() => void, AllocEvent['type']]> = {
+      const anomalies: Record<string, readonly [() => void, AllocEvent['type']]> = {
         'when the event loop was blocked for longer than the lease margin': [() => clock.stall(200), 'eventLoopLagged'],
         'when the machine was suspended, however short': [() => clock.suspend(200), 'clockJumped'],
         'when the date was set back by an hour': [() => clock.jumpWall(-3_600_000), 'clockJumped'],
         'when the date was set forward by an hour': [() => clock.jumpWall(3_600_000), 'clockJumped'],
       };
-      for (const [name, [happen, type]] of Object.entries(upsets)) {
+      for (const [name, [happen, type]] of Object.entries(anomalies)) {
         it(`${name}: what was queued is refused, until a renewal that was sent after it is answered`, async () => {
           await started(0);
           store.held.add('renew');
@@ -348,7 +357,7 @@ describe('AllocNode', () => {
       node.adopt({ table: at(50), windows: [], incoming: [], sets: NO_SETS });
       node.adopt({ table: at(51), windows, incoming: [], sets: NO_SETS });
       expect(fatal.map(({ message }) => message)).to.have.length(1);
-      expect(fatal[0]!.message).to.include('whose memory we gave up');
+      expect(fatal[0]!.message).to.include('whose counters we already discarded');
       expect(next(0)).to.equal('UNAVAILABLE');
     });
   });
@@ -440,7 +449,7 @@ describe('AllocNode', () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
-      const waiting = Promise.resolve(node.next(ask(0), { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true })).catch(
+      const waiting = Promise.resolve(node.next(request(0), { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true })).catch(
         (error: SeqError) => error.code,
       );
       await clock.settle();
@@ -560,10 +569,10 @@ describe('AllocNode', () => {
   describe('STRICT', () => {
     /** The first number of a STRICT call, or its error. */
     const strictly = async (section: number, { waitMs = 1000, count = 1 } = {}): Promise<bigint | string> => {
-      const wait = patience(waitMs);
+      const wait = context(waitMs);
       try {
         const confirmed = await node.confirm(new Set([section as SectionId]), wait);
-        return (await node.next(ask(section, { count }), wait, confirmed)).first;
+        return (await node.next(request(section, { count }), wait, confirmed)).first;
       } catch (error) {
         if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
         throw error;
@@ -619,7 +628,7 @@ describe('AllocNode', () => {
       store.held.add('release');
       store.planMove(0);
       store.push();
-      await handOver(0);
+      await handOff(0);
       store.deliver('confirm');
       expect(await waiting).to.equal('UNAVAILABLE');
     });
@@ -694,24 +703,24 @@ describe('AllocNode', () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
       store.held.add('confirm');
-      const confirmed = node.confirm(new Set([0 as SectionId]), patience());
+      const confirmed = node.confirm(new Set([0 as SectionId]), context());
       await clock.settle();
       store.held.clear();
       store.deliver('confirm');
       const place = { section: 0 as SectionId, slot: 0 as Slot };
-      expect(await node.advance({ ...place, to: 50n }, patience(), await confirmed)).to.include({ seq: 50n });
-      expect(await node.current({ ...place, floor: 0n }, patience(), await confirmed)).to.include({ seq: 50n });
+      expect(await node.advance({ ...place, to: 50n }, context(), await confirmed)).to.include({ seq: 50n });
+      expect(await node.current({ ...place, floor: 0n }, context(), await confirmed)).to.include({ seq: 50n });
       store.assign('b', 0);
-      const lost = await settled(node.confirm(new Set([0 as SectionId]), patience()));
-      expect(() => node.current({ ...place, floor: 0n }, patience(), lost)).to.throw('not ours any more');
-      expect(() => node.advance({ ...place, to: 60n }, patience(), lost)).to.throw('not ours any more');
+      const lost = await settled(node.confirm(new Set([0 as SectionId]), context()));
+      expect(() => node.current({ ...place, floor: 0n }, context(), lost)).to.throw('not ours any more');
+      expect(() => node.advance({ ...place, to: 60n }, context(), lost)).to.throw('not ours any more');
     });
   });
 
   describe('advance', () => {
     const advance = async (to: bigint, waitMs = 1000): Promise<bigint | string> => {
       try {
-        return (await node.advance({ section: 0 as SectionId, slot: 0 as Slot, to }, patience(waitMs))).seq;
+        return (await node.advance({ section: 0 as SectionId, slot: 0 as Slot, to }, context(waitMs))).seq;
       } catch (error) {
         if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
         throw error;
@@ -769,7 +778,7 @@ describe('AllocNode', () => {
         if (kind === 'release') {
           store.planMove(0);
           store.push();
-          void handOver(0);
+          void handOff(0);
         }
         await clock.elapse(600);
         expect(fatal.map(({ code }) => code)).to.deep.equal(['NOT_OWNER']);
@@ -788,7 +797,7 @@ describe('AllocNode', () => {
         if (kind === 'release') {
           store.planMove(0);
           store.push();
-          void handOver(0);
+          void handOff(0);
         }
         await clock.elapse(600);
         expect(fatal).to.deep.equal([]);
@@ -803,7 +812,7 @@ describe('AllocNode', () => {
       store.planMove(0);
       store.push();
       expect(next(0), 'served until the successor has a copy').to.equal(43n);
-      await handOver(0);
+      await handOff(0);
       const called = later(0, {}, 5_000);
       expect(next(1)).to.equal(1n);
       await clock.settle();
@@ -818,7 +827,7 @@ describe('AllocNode', () => {
       await started(0);
       store.planMove(0);
       store.push();
-      await handOver(0);
+      await handOff(0);
       const called = later(0);
       store.assign('b', 0);
       store.push();
@@ -832,7 +841,7 @@ describe('AllocNode', () => {
       store.failures.set('release', UNKNOWN);
       store.planMove(0);
       store.push();
-      await handOver(0);
+      await handOff(0);
       const called = later(0, {}, 5_000);
       await clock.elapse(3000);
       expect(await called).to.equal('UNAVAILABLE');
@@ -846,7 +855,7 @@ describe('AllocNode', () => {
       store.lost.add('release');
       store.planMove(0);
       store.push();
-      await handOver(0);
+      await handOff(0);
       await clock.settle();
       store.lost.clear();
       await clock.elapse(100);
@@ -862,9 +871,9 @@ describe('AllocNode', () => {
       // A release below base is impossible.
       store.sections[0]!.base = 50n;
       store.push();
-      await handOver(0);
+      await handOff(0);
       await clock.settle();
-      expect(fatal.map(({ message }) => message)).to.deep.equal(['the release of section 0 at epoch 1 was refused, yet it is ours']);
+      expect(fatal.map(({ message }) => message)).to.deep.equal(['the release of section 0 at epoch 1 was refused, but the section is still ours']);
     });
 
     it('wakes who waits for a raise: the caller is told to come back', async () => {
@@ -876,7 +885,7 @@ describe('AllocNode', () => {
       store.planMove(0);
       store.push();
       store.failures.set('release', UNKNOWN);
-      await handOver(0);
+      await handOff(0);
       await clock.elapse(2_000);
       expect(await waiting).to.equal('UNAVAILABLE');
     });
@@ -977,9 +986,9 @@ describe('AllocNode', () => {
   it('raises ahead of need in steady state: no call waits', async () => {
     store.raiseBy = 1000n;
     await started(0);
-    let last: Taken | undefined;
+    let last: Allocation | undefined;
     for (let call = 0; call < 20_000; call++) {
-      const taken = node.next(ask(0), patience());
+      const taken = node.next(request(0), context());
       if (taken instanceof Promise) throw new Error('it waits');
       expect(taken.first).to.equal((last?.last ?? 0n) + 1n);
       last = taken;

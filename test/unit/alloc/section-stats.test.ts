@@ -1,10 +1,10 @@
 import { expect } from 'chai';
 import { SectionAllocator } from '../../../src/alloc/counters/section-allocator.js';
-import { residentUidCountOf, sectionFiguresOf } from '../../../src/alloc/node.js';
+import { residentUidCountOf, sectionStatsOf } from '../../../src/alloc/counters/section-stats.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../src/model/ids.js';
 import { VirtualClock } from '../virtual-clock.js';
 
-describe('figures of all sections', () => {
+describe('stats of all sections', () => {
   const clock = new VirtualClock();
   const open = (section: number): SectionAllocator =>
     new SectionAllocator({
@@ -31,9 +31,9 @@ describe('figures of all sections', () => {
       if (!isDone) setImmediate(turn);
     };
     setImmediate(turn);
-    const figures = await sectionFiguresOf(sections);
+    const stats = await sectionStatsOf(sections);
     isDone = true;
-    expect(figures).to.deep.equal({ residentUidCount: 2 * 1_024, headroomRatioMin: 10 / 25 });
+    expect(stats).to.deep.equal({ residentUidCount: 2 * 1_024, headroomRatioMin: 10 / 25 });
     expect(residentUidCountOf(sections)).to.equal(2 * 1_024);
     expect(turnCount).to.be.at.least(4);
   });
@@ -42,7 +42,7 @@ describe('figures of all sections', () => {
     const sealed = open(0);
     sealed.take(0 as Slot, 99);
     sealed.seal();
-    expect(await sectionFiguresOf([sealed])).to.deep.equal({ residentUidCount: 1_024, headroomRatioMin: 1 });
-    expect(await sectionFiguresOf([])).to.deep.equal({ residentUidCount: 0, headroomRatioMin: 1 });
+    expect(await sectionStatsOf([sealed])).to.deep.equal({ residentUidCount: 1_024, headroomRatioMin: 1 });
+    expect(await sectionStatsOf([])).to.deep.equal({ residentUidCount: 0, headroomRatioMin: 1 });
   });
 });

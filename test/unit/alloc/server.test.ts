@@ -9,6 +9,7 @@ import { HealthService } from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService, SeqServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { GrpcServer } from '../../../src/rpc/server/server.js';
+import { expectIdle } from '../idle.js';
 import { FakeStore } from './fake-store.js';
 import { serveStore } from './store-over-wire.js';
 
@@ -87,6 +88,7 @@ describe('AllocServer', () => {
     );
     expect(items.map(({ seq, error }) => error?.code ?? seq)).to.deep.equal([1n, 'NOT_OWNER', 2n, 'INVALID_ARGUMENT']);
     expect(items[1]!.error).to.deep.include({ redirectId: 'b', redirectAddress: 'b:1', definite: true });
+    await expectIdle(() => next(9n), alloc);
   });
 
   it('tells the current number', async () => {
@@ -144,6 +146,7 @@ describe('AllocServer', () => {
       'INVALID_ARGUMENT',
       2n,
     ]);
+    await expectIdle(() => next(9n), alloc);
   });
 
   const bad: [string, () => Promise<unknown>, string][] = [
@@ -172,11 +175,13 @@ describe('AllocServer', () => {
       const error = await errorOf(call());
       expect(error).to.include({ code: 'INVALID_ARGUMENT', definite: true });
       expect(error.message).to.include(value);
+      await expectIdle(() => next(9n), alloc);
     });
   }
 
   it('names the owner of another section', async () => {
     expect((await errorOf(next(2500n))).redirect).to.deep.equal({ id: 'b', address: 'b:1' });
+    await expectIdle(() => next(9n), alloc);
   });
 
   it('tells its status and its health', async () => {
@@ -218,6 +223,7 @@ describe('AllocServer', () => {
     expect(error).to.include({ code: 'INVALID_ARGUMENT' });
     expect(error.message).to.include('in use');
     expect(store.counts.register).to.equal(before);
+    await expectIdle(() => next(9n), alloc);
   });
 
   it('refuses a name, an address and a pace that cannot be', async () => {

@@ -21,7 +21,8 @@ import {
   type WatchRequest,
   type WatchResponse,
 } from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { GrpcServer, Handlers } from '../../../src/rpc/server/server.js';
+import { GrpcServer } from '../../../src/rpc/server/server.js';
+import { Handlers } from '../../../src/rpc/server/service.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
 import type { Assignment, Caller } from '../../../src/store/client/client.js';
 import type { FakeStore } from './fake-store.js';

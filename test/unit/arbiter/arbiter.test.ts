@@ -7,7 +7,7 @@ import { type Incarnation, toSectionId } from '../../../src/model/ids.js';
 import { waitMsOf } from '../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
 import { VirtualClock } from '../virtual-clock.js';
-import { candidate, holdings, incarnation, viewOf } from './fixture.js';
+import { candidate, ownedRanges, incarnation, viewOf } from './fixture.js';
 
 const [A, B] = [candidate('a1'), candidate('a2')];
 const [a, b] = [A.incarnation, B.incarnation];
@@ -61,15 +61,15 @@ class FakePort implements ArbiterPort {
       const view = this.current;
       if (view === undefined || (kind === 'planMove' && !this.movesAreQuick)) return;
       const version = { ...view.version, value: view.version.value + 1 };
-      const sections = view.holdings.flatMap((run) =>
+      const sections = view.ownedRanges.flatMap((run) =>
         Array.from({ length: run.sectionCount }, (_, at) => ({ ...run, firstSection: toSectionId(run.firstSection + at), sectionCount: 1 })),
       );
       for (const { firstSection, sectionCount, to } of decision.moves) {
         for (let section: number = firstSection; section < firstSection + sectionCount; section += 1) {
-          sections[section] = { ...sections[section]!, holder: to.incarnation, holderId: to.id, next: undefined, heir: undefined };
+          sections[section] = { ...sections[section]!, ownerIncarnation: to.incarnation, ownerId: to.id, next: undefined, counterHolder: undefined };
         }
       }
-      this.current = { ...view, version, holdings: sections };
+      this.current = { ...view, version, ownedRanges: sections };
     };
     if (!this.isSlow) {
       carryOut();
@@ -92,7 +92,7 @@ describe('arbiter', () => {
   let fatal: unknown[];
   let takeovers: Takeover[];
 
-  function begin(view: ClusterView, onHeld?: (why: string | undefined) => void, allocsAwaited = 0): void {
+  function begin(view: ClusterView, onBlocked?: (why: string | undefined) => void, allocsAwaited = 0): void {
     clock = new VirtualClock();
     fatal = [];
     takeovers = [];
@@ -103,7 +103,7 @@ describe('arbiter', () => {
       allocsAwaited,
       onFatal: (error) => fatal.push(error),
       onTakenOver: (takeover) => takeovers.push(takeover),
-      ...optional('onHeld', onHeld),
+      ...optional('onBlocked', onBlocked),
     });
     arbiter.lead();
   }
@@ -112,25 +112,25 @@ describe('arbiter', () => {
   async function pass(ms: number, ...renewing: readonly Incarnation[]): Promise<void> {
     const untilMs = clock.nowMs() + ms;
     while (clock.nowMs() < untilMs) {
-      for (const run of renewing) if (arbiter.mayRenew(run)) arbiter.heard(run);
+      for (const run of renewing) if (arbiter.mayRenew(run)) arbiter.recordRenewal(run);
       await clock.elapse(Math.min(RENEW_EVERY_MS, untilMs - clock.nowMs()));
     }
   }
 
   it("gives a silent one's sections away exactly when its lease is surely over, not one millisecond earlier", async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
-    arbiter.heard(a, [], 700n);
+    arbiter.recordRenewal(a, [], 700n);
     await pass(WAIT_MS - 1, b);
     expect(port.told).to.deep.equal([]);
     await pass(1, b);
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
     expect(port.decisions[0]).to.deep.include({ arbiterTerm: 3, basedOn: { generation: 1, value: 7 }, reason: 'lease over: a1' });
-    expect(takeovers).to.deep.equal([{ reason: 'lease over: a1', tookMs: WAIT_MS, skippedCount: 700n }]);
+    expect(takeovers).to.deep.equal([{ cause: 'leaseOver', reason: 'lease over: a1', tookMs: WAIT_MS, skippedCount: 700n }]);
   });
 
   it('counts from becoming leader for whoever it never heard: a former leader may have answered until then', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(WAIT_MS - 1, b);
     expect(port.told).to.deep.equal([]);
     await pass(1, b);
@@ -138,7 +138,7 @@ describe('arbiter', () => {
   });
 
   it('begins all waits anew when it leads again', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     for (const end of [() => arbiter.stop(), () => undefined]) {
       await pass(WAIT_MS - 1, b);
       end();
@@ -152,10 +152,10 @@ describe('arbiter', () => {
 
   it('waits out a superseded run, though its successor is well', async () => {
     const newer = candidate('a1', 2);
-    begin(viewOf([newer, B], holdings([2, a], [2, b])));
+    begin(viewOf([newer, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, b, newer.incarnation);
     // The former run's last renewal, answered just before the newer one registered.
-    arbiter.heard(a);
+    arbiter.recordRenewal(a);
     await pass(WAIT_MS - 1, b, newer.incarnation);
     expect(port.told).to.deep.equal([]);
     await pass(1, b, newer.incarnation);
@@ -165,14 +165,14 @@ describe('arbiter', () => {
   });
 
   it('gives away what nobody owns at once', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     await pass(1, a, b);
     expect(port.told).to.deep.equal(['assign 2+2 a1']);
     expect(port.decisions[0]?.reason).to.equal('sections without an owner');
   });
 
   it('moves nothing while nobody is there to take it, and looks again when someone comes', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     await pass(10_000);
     expect(port.told).to.deep.equal([]);
     await pass(1, b);
@@ -181,7 +181,7 @@ describe('arbiter', () => {
 
   it('answers no renewal of a run that it is disowning until the fate of the entry is known', async () => {
     for (const outcome of [undefined, new SeqError('UNAVAILABLE', 'refused')]) {
-      begin(viewOf([A, B], holdings([2, a], [2, b])));
+      begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
       port.isSlow = true;
       await pass(WAIT_MS, b);
       expect(port.told).to.deep.equal(['assign 0+2 a2']);
@@ -197,7 +197,7 @@ describe('arbiter', () => {
   });
 
   it('stops answering in the very step in which it decides', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     let couldRenew: boolean | undefined;
     port.assign = () => {
       couldRenew = arbiter.mayRenew(a);
@@ -209,7 +209,7 @@ describe('arbiter', () => {
   });
 
   it('decides again after a refusal, on the version of then, and without spinning', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.assign = (decision) => {
       port.decisions.push({ ...decision, kind: 'assign' });
       port.current = { ...port.current!, version: { generation: 1, value: decision.basedOn.value + 1 } };
@@ -222,7 +222,7 @@ describe('arbiter', () => {
   });
 
   it('does not decide on what a former term decided: a late refusal opens nothing in the next one', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.isSlow = true;
     await pass(WAIT_MS, b);
     const settleOld = port.settle;
@@ -241,7 +241,7 @@ describe('arbiter', () => {
   });
 
   it('starts a wait again, once, when a clock steps back, and never waits longer than that', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(3_000, b);
     clock.jumpWall(-3_600_000);
     arbiter.wake();
@@ -255,7 +255,7 @@ describe('arbiter', () => {
 
   it('does not wait a moment less when the date is set forward, or after a suspend', async () => {
     for (const change of [() => clock.jumpWall(3_600_000), () => clock.suspend(3_600_000)]) {
-      begin(viewOf([A, B], holdings([2, a], [2, b])));
+      begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
       change();
       await pass(WAIT_MS - 1, b);
       expect(port.told).to.deep.equal([]);
@@ -266,7 +266,7 @@ describe('arbiter', () => {
   });
 
   it('lets a fresh set settle, so that all who start together get a share', async () => {
-    begin(viewOf([A, B], holdings([6, undefined])));
+    begin(viewOf([A, B], ownedRanges([6, undefined])));
     await pass(400, a);
     await pass(499, a, b);
     expect(port.told).to.deep.equal([]);
@@ -275,16 +275,16 @@ describe('arbiter', () => {
   });
 
   it('deals a fresh set out at once when as many are there as it was told to await, however slowly they came', async () => {
-    begin(viewOf([A], holdings([6, undefined])), undefined, 2);
+    begin(viewOf([A], ownedRanges([6, undefined])), undefined, 2);
     await pass(2_900, a);
     expect(port.told).to.deep.equal([]);
-    port.current = viewOf([A, B], holdings([6, undefined]));
+    port.current = viewOf([A, B], ownedRanges([6, undefined]));
     await pass(1, a, b);
     expect(port.told).to.deep.equal(['assign 0+3 a1 3+3 a2']);
   });
 
   it('deals it out to those that came, when no other one does', async () => {
-    begin(viewOf([A], holdings([6, undefined])), undefined, 2);
+    begin(viewOf([A], ownedRanges([6, undefined])), undefined, 2);
     await pass(2_999, a);
     expect(port.told).to.deep.equal([]);
     await pass(500, a);
@@ -292,7 +292,7 @@ describe('arbiter', () => {
   });
 
   it('gives what is left to those that came, when one that is registered stays silent', async () => {
-    begin(viewOf([A, B], holdings([6, undefined])));
+    begin(viewOf([A, B], ownedRanges([6, undefined])));
     await pass(2_999, a);
     expect(port.told).to.deep.equal([]);
     await pass(500, a);
@@ -300,7 +300,7 @@ describe('arbiter', () => {
   });
 
   it('plans a move for a newcomer once all has been quiet for two seconds, and disowns nobody by it', async () => {
-    begin(viewOf([A, B], holdings([10, a])));
+    begin(viewOf([A, B], ownedRanges([10, a])));
     port.isSlow = true;
     await pass(1_999, a, b);
     expect(port.told).to.deep.equal([]);
@@ -310,39 +310,39 @@ describe('arbiter', () => {
   });
 
   it('decides nothing while the store shows it nothing to decide on', async () => {
-    begin(viewOf([A, B], holdings([4, undefined])));
+    begin(viewOf([A, B], ownedRanges([4, undefined])));
     port.current = undefined;
     await pass(10_000, a, b);
     expect(port.told).to.deep.equal([]);
   });
 
   it('says how long ago a run was heard', async () => {
-    begin(viewOf([A], holdings([1, a])));
+    begin(viewOf([A], ownedRanges([1, a])));
     expect(arbiter.heardMsAgo(a)).to.equal(undefined);
-    arbiter.heard(a);
+    arbiter.recordRenewal(a);
     await pass(700);
     expect(arbiter.heardMsAgo(a)).to.equal(700);
   });
 
   it('ends the process for a bug in a decision, and does not try it again and again', async () => {
-    begin(viewOf([A, B], holdings([2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, undefined])));
     port.assign = () => Promise.reject(new TypeError('a bug'));
     await pass(2_000, a, b);
     expect(fatal.map(String)).to.deep.equal(['TypeError: a bug']);
   });
 
   it('ends with its leadership: nobody may renew, nothing is decided, no timer is left', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     arbiter.stop();
     expect([arbiter.mayRenew(a), arbiter.heardMsAgo(a), clock.timerCount]).to.deep.equal([false, undefined, 0]);
-    arbiter.heard(a);
+    arbiter.recordRenewal(a);
     arbiter.wake();
     await clock.elapse(60_000);
     expect([port.told, clock.timerCount]).to.deep.equal([[], 0]);
   });
 
   it('leaves no timer behind when it is stopped with a decision under way', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     port.isSlow = true;
     await pass(1, b);
     arbiter.stop();
@@ -353,15 +353,15 @@ describe('arbiter', () => {
 
   it('knows nothing of runs that left the cluster', async () => {
     const gone: Candidate = candidate('a3');
-    begin(viewOf([A, gone], holdings([2, a])));
+    begin(viewOf([A, gone], ownedRanges([2, a])));
     await pass(100, a, gone.incarnation);
-    port.current = viewOf([A], holdings([2, a]));
+    port.current = viewOf([A], ownedRanges([2, a]));
     await pass(1_000, a);
     expect(arbiter.heardMsAgo(incarnation('a3'))).to.equal(undefined);
   });
 
   it('gives away what a run had that was seen to end, in the turn in which it hears of it', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
     port.current = { ...port.current!, allocs: [B], dead: new Set([a]) };
     arbiter.wake();
@@ -369,7 +369,7 @@ describe('arbiter', () => {
   });
 
   it('waits as long as is committed, not as the lease says: it was lowered a moment ago', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(WAIT_MS * 2 - 1, b);
     expect(port.told).to.deep.equal([]);
     await pass(1, b);
@@ -377,7 +377,7 @@ describe('arbiter', () => {
   });
 
   it('lets the wait follow a lowered lease after one whole former wait under this leader, and begins anew with another lease', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(WAIT_MS * 2 - LOOK_MS, a, b);
     expect(port.settled).to.deep.equal([]);
     port.current = { ...port.current!, leaseNumber: 2 };
@@ -388,19 +388,19 @@ describe('arbiter', () => {
   });
 
   it('says why nothing is decided, once, and when that is over', async () => {
-    const told: (string | undefined)[] = [];
-    begin(viewOf([A, B], holdings([2, undefined], [2, b])), (why) => told.push(why));
+    const showMoves: (string | undefined)[] = [];
+    begin(viewOf([A, B], ownedRanges([2, undefined], [2, b])), (why) => showMoves.push(why));
     port.current = { ...port.current!, policy: { ...port.current!.policy, isPaused: true } };
     await pass(2_000, a, b);
     expect(port.told).to.deep.equal([]);
     port.current = { ...port.current, policy: { ...port.current.policy, isPaused: false } };
     await pass(1_000, a, b);
-    expect(told).to.deep.equal(['paused by an operator', undefined]);
+    expect(showMoves).to.deep.equal(['paused by an operator', undefined]);
     expect(port.told).to.have.length(1);
   });
 
   it('decides again after what was refused later and later, whatever wakes it', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, undefined])));
     port.assign = (decision) => {
       port.decisions.push({ ...decision, kind: 'assign' });
       return Promise.resolve('decided on another version');
@@ -415,7 +415,7 @@ describe('arbiter', () => {
   });
 
   it('forgets former refusals with a decision that got through: the next refusal is followed by a short pause again', async () => {
-    const orphaned = holdings([2, a], [2, undefined]);
+    const orphaned = ownedRanges([2, a], [2, undefined]);
     begin(viewOf([A, B], orphaned));
     const carryOut = port.assign.bind(port);
     const refuse: typeof carryOut = (decision) => {
@@ -429,14 +429,14 @@ describe('arbiter', () => {
     expect(arbiter.status()!.decisionCount).to.equal(1);
     port.assign = refuse;
     port.decisions.splice(0);
-    port.current = { ...port.current!, version: { generation: 1, value: 99 }, holdings: orphaned };
+    port.current = { ...port.current!, version: { generation: 1, value: 99 }, ownedRanges: orphaned };
     arbiter.wake();
     await pass(100, a, b);
     expect(port.decisions).to.have.length(5);
   });
 
   it('lets nothing of a former term end a decision of this one', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.isSlow = true;
     await pass(WAIT_MS, b);
     const settleOld = port.settle;
@@ -451,7 +451,7 @@ describe('arbiter', () => {
   });
 
   it('stops answering only those that it takes something from', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b], [2, undefined])));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b], [2, undefined])));
     port.isSlow = true;
     await pass(1, b);
     expect(port.told).to.deep.equal(['assign 4+2 a2']);
@@ -460,26 +460,26 @@ describe('arbiter', () => {
 
   it('puts the brake on with the first lease that is over, though renewals were spread over time, and off when enough came back', async () => {
     const [C, D] = [candidate('a3'), candidate('a4')];
-    const told: (string | undefined)[] = [];
+    const showMoves: (string | undefined)[] = [];
     const policy = DEFAULT_POLICY;
-    begin(viewOf([A, B, C, D], holdings([2, a], [2, b], [2, C.incarnation], [2, D.incarnation]), { policy }), (why) => told.push(why));
+    begin(viewOf([A, B, C, D], ownedRanges([2, a], [2, b], [2, C.incarnation], [2, D.incarnation]), { policy }), (why) => showMoves.push(why));
     for (const run of [a, b, C.incarnation]) {
-      arbiter.heard(run);
+      arbiter.recordRenewal(run);
       await clock.elapse(150);
-      arbiter.heard(D.incarnation);
+      arbiter.recordRenewal(D.incarnation);
     }
     await pass(120_000, D.incarnation);
     expect(port.told).to.deep.equal([]);
-    expect(arbiter.status()!.brake).to.deep.equal({ silent: ['a1', 'a2', 'a3'], ofCount: 4 });
-    expect(arbiter.heldBy).to.match(/^3 of 4 AllocSvrs are silent/);
-    expect(told.length, 'it is said again every minute').to.be.within(2, 3);
+    expect(arbiter.status()!.massFailure).to.deep.equal({ silent: ['a1', 'a2', 'a3'], totalCount: 4 });
+    expect(arbiter.blockedBy).to.match(/^3 of 4 AllocSvrs are silent/);
+    expect(showMoves.length, 'it is said again every minute').to.be.within(2, 3);
     await pass(1_000, D.incarnation, a);
     expect(port.told).to.deep.equal(['assign 2+2 a1 4+2 a4']);
-    expect([told.at(-1), arbiter.heldBy]).to.deep.equal([undefined, undefined]);
+    expect([showMoves.at(-1), arbiter.blockedBy]).to.deep.equal([undefined, undefined]);
   });
 
   it('waits ten seconds for those that gave their counters back in a clean stop, and gives each its own again', async () => {
-    const left = holdings([2, undefined], [2, undefined]).map((run, at) => ({ ...run, heir: [A.id, B.id][at] }));
+    const left = ownedRanges([2, undefined], [2, undefined]).map((run, at) => ({ ...run, counterHolder: [A.id, B.id][at] }));
     begin(viewOf([B], left));
     await pass(100_000);
     await pass(9_000, b);
@@ -498,7 +498,7 @@ describe('arbiter', () => {
 
   it('empties a draining one by one decision, however few may be on their way otherwise', async () => {
     const policy = { ...viewOf([], []).policy, movesInFlightMax: 4 };
-    begin(viewOf([B], holdings([10, a], [2, b]), { draining: [A], policy }));
+    begin(viewOf([B], ownedRanges([10, a], [2, b]), { draining: [A], policy }));
     port.movesAreQuick = true;
     await pass(100, a, b);
     expect(port.told).to.deep.equal(['planMove 0+10 a2']);
@@ -507,14 +507,14 @@ describe('arbiter', () => {
 
   it('levels for a newcomer in parts, then leaves loads alone for a minute', async () => {
     const policy = { ...viewOf([], []).policy, movesInFlightMax: 3 };
-    begin(viewOf([A, B], holdings([10, a]), { policy }));
+    begin(viewOf([A, B], ownedRanges([10, a]), { policy }));
     port.movesAreQuick = true;
     await pass(3_000, a, b);
     expect(port.told).to.deep.equal(['planMove 5+3 a2', 'planMove 8+2 a2']);
     const loads = [2, 3].map((section) => ({ section: toSectionId(section), callsPerSecond: 10_000 }));
     const renewing = async (ms: number): Promise<void> => {
       for (let passedMs = 0; passedMs < ms; passedMs += RENEW_EVERY_MS) {
-        arbiter.heard(a, loads);
+        arbiter.recordRenewal(a, loads);
         await pass(RENEW_EVERY_MS, b);
       }
     };
@@ -527,7 +527,7 @@ describe('arbiter', () => {
 
   it('carries out what an operator wants also while paused, in parts, and leaves it there', async () => {
     const policy = { ...DEFAULT_POLICY, isPaused: true, movesInFlightMax: 2 };
-    begin(viewOf([A, B], holdings([4, a], [4, b]), { policy }));
+    begin(viewOf([A, B], ownedRanges([4, a], [4, b]), { policy }));
     port.movesAreQuick = true;
     await pass(500, a, b);
     const moved = arbiter.move({ firstSection: 4, sectionCount: 4 }, A.id, { reason: 'because' });
@@ -535,23 +535,24 @@ describe('arbiter', () => {
     expect(await moved).to.deep.equal([{ firstSection: 4, sectionCount: 4, to: A }]);
     expect(port.told).to.deep.equal(['planMove 4+2 a1', 'planMove 6+2 a1']);
     expect(port.decisions[0]!.reason).to.equal('operator: because');
+    expect(port.decisions[0]!.cause).to.equal('operator');
     port.current = { ...port.current!, policy: { ...policy, isPaused: false } };
     await pass(60_000, a, b);
     expect(port.told.length, 'the planner would have levelled them').to.equal(2);
-    const levelled = arbiter.rebalance({ reason: '' });
+    const rebalanced = arbiter.rebalance({ reason: '' });
     await pass(100, a, b);
-    expect(await levelled).to.deep.equal([{ firstSection: 4, sectionCount: 4, to: B }]);
+    expect(await rebalanced).to.deep.equal([{ firstSection: 4, sectionCount: 4, to: B }]);
     expect(port.told.slice(2)).to.deep.equal(['planMove 4+2 a2', 'planMove 6+2 a2']);
     expect(port.decisions[2]!.reason).to.equal('operator: spread evenly');
   });
 
   it('levels again when one that went comes back, though those who are there are the ones for whom an operator placed them', async () => {
-    begin(viewOf([A, B], holdings([8, a])));
+    begin(viewOf([A, B], ownedRanges([8, a])));
     port.movesAreQuick = true;
     await pass(500, a, b);
-    const levelled = arbiter.rebalance({ reason: '' });
+    const rebalanced = arbiter.rebalance({ reason: '' });
     await pass(500, a, b);
-    expect((await levelled).length).to.equal(1);
+    expect((await rebalanced).length).to.equal(1);
     port.current = { ...port.current!, allocs: [A], draining: [B] };
     await pass(5_000, a, b);
     expect(port.told).to.deep.equal(['planMove 4+4 a2', 'planMove 4+4 a1']);
@@ -561,20 +562,20 @@ describe('arbiter', () => {
   });
 
   it('only says what it would do in a dry run, and of its own accord', async () => {
-    begin(viewOf([A, B], holdings([10, a]), { policy: { ...DEFAULT_POLICY, isPaused: true } }));
+    begin(viewOf([A, B], ownedRanges([10, a]), { policy: { ...DEFAULT_POLICY, isPaused: true } }));
     await pass(3_000, a, b);
     const dry = { reason: '', isDryRun: true };
     expect(await arbiter.rebalance(dry)).to.deep.equal([{ firstSection: 5, sectionCount: 5, to: B }]);
     expect(await arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, dry)).to.deep.equal([{ firstSection: 0, sectionCount: 1, to: B }]);
-    const { step, heldBy } = arbiter.plan();
+    const { step, blockedBy } = arbiter.plan();
     expect(step).to.deep.include({ kind: 'planMove', moves: [{ firstSection: 5, sectionCount: 5, to: B }], reason: 'spread evenly' });
-    expect(heldBy).to.equal('paused by an operator');
+    expect(blockedBy).to.equal('paused by an operator');
     await pass(5_000, a, b);
     expect(port.told).to.deep.equal([]);
   });
 
   it('refuses wishes that cannot be, that are too many, and those of which the term ends', async () => {
-    begin(viewOf([A, B], holdings([10, a])));
+    begin(viewOf([A, B], ownedRanges([10, a])));
     port.isSlow = true;
     await pass(500, a, b);
     const failures: string[] = [];
@@ -583,7 +584,7 @@ describe('arbiter', () => {
     };
     await arbiter.move({ firstSection: 0, sectionCount: 11 }, B.id, { reason: '' }).catch(failed);
     expect(failures).to.deep.equal(['INVALID_ARGUMENT']);
-    for (let wish = 0; wish < 17; wish += 1) arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, { reason: '' }).catch(failed);
+    for (let request = 0; request < 17; request += 1) arbiter.move({ firstSection: 0, sectionCount: 1 }, B.id, { reason: '' }).catch(failed);
     await clock.settle();
     expect(failures.slice(1)).to.deep.equal(['RESOURCE_EXHAUSTED']);
     arbiter.stop();
@@ -591,11 +592,11 @@ describe('arbiter', () => {
     expect(failures.slice(2)).to.deep.equal(Array(16).fill('UNAVAILABLE'));
     await arbiter.rebalance({ reason: '' }).catch(failed);
     expect(failures.at(-1)).to.equal('UNAVAILABLE');
-    expect([arbiter.status(), arbiter.situation(), arbiter.heldBy]).to.deep.equal([undefined, undefined, undefined]);
+    expect([arbiter.status(), arbiter.plannerInput(), arbiter.blockedBy]).to.deep.equal([undefined, undefined, undefined]);
   });
 
   it('gives wishes up when planned moves do not get on, and calls those off', async () => {
-    begin(viewOf([A, B], holdings([4, a, b], [4, b])));
+    begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
     const kept: (string | undefined)[] = [];
     await pass(500, a, b);
     arbiter.move({ firstSection: 4, sectionCount: 4 }, A.id, { reason: '' }).then(
@@ -609,17 +610,17 @@ describe('arbiter', () => {
   });
 
   it('calls no planned moves off that get on, however long they take together', async () => {
-    begin(viewOf([A, B], holdings([4, a, b], [4, b])));
+    begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
     for (const movedCount of [1, 2, 3]) {
       await pass(6_000, a, b);
       const version = { generation: 1, value: 7 + movedCount };
-      port.current = { ...port.current!, version, holdings: holdings([4 - movedCount, a, b], [4 + movedCount, b]) };
+      port.current = { ...port.current!, version, ownedRanges: ownedRanges([4 - movedCount, a, b], [4 + movedCount, b]) };
     }
     expect(port.decisions.filter(({ reason }) => reason.startsWith('called off'))).to.deep.equal([]);
   });
 
   it('waits for a lowered lease by all clocks: a date that is set forward does not shorten it', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(100, a, b);
     clock.jumpWall(3_600_000);
     clock.suspend(3_600_000);
@@ -630,7 +631,7 @@ describe('arbiter', () => {
   });
 
   it('waits for a lowered lease under one leader: a new one begins anew', async () => {
-    begin(viewOf([A, B], holdings([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     for (let term = 0; term < 3; term += 1) {
       await pass(WAIT_MS, a, b);
       arbiter.stop();
@@ -640,13 +641,13 @@ describe('arbiter', () => {
   });
 
   it('says who is heard, what is on its way and what was decided', async () => {
-    begin(viewOf([A], holdings([3, a], [2, a, b]), { draining: [B] }));
+    begin(viewOf([A], ownedRanges([3, a], [2, a, b]), { draining: [B] }));
     port.movesAreQuick = true;
-    arbiter.heard(a, [{ section: toSectionId(0), callsPerSecond: 30 }]);
+    arbiter.recordRenewal(a, [{ section: toSectionId(0), callsPerSecond: 30 }]);
     await pass(200);
     expect(arbiter.status()).to.deep.equal({
-      heldBy: undefined,
-      brake: undefined,
+      blockedBy: undefined,
+      massFailure: undefined,
       isPaused: false,
       movingCount: 0,
       decisionCount: 1,

@@ -1,79 +1,85 @@
 import { expect } from 'chai';
-import { nextStep, outlookOf } from '../../../src/arbiter/planner.js';
+import { nextStep, previewStep } from '../../../src/arbiter/planner.js';
+import { REASONS } from '../../../src/arbiter/reasons.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
 import { SeededRandom } from '../seeded-random.js';
-import { candidate, type Given, holdings, movedBy, situationOf, told } from './fixture.js';
+import { candidate, type Given, ownedRanges, movedBy, plannerInputOf, showMoves } from './fixture.js';
 
 const [A, B, C, D] = [candidate('a1'), candidate('a2'), candidate('a3'), candidate('a4')];
 const [a, b, c, d] = [A.incarnation, B.incarnation, C.incarnation, D.incarnation];
 
 function sayStep(given: Given, { isQuiet = true, isStuck = false } = {}): string {
-  const { step, heldBy } = nextStep(situationOf(given), { isQuiet, isStuck });
-  const what = step.kind === 'none' ? 'none' : `${step.kind} ${told(step.moves)}: ${step.reason}`;
-  return heldBy === undefined ? what : `${what} (held: ${heldBy})`;
+  const { step, blockedBy } = nextStep(plannerInputOf(given), { isQuiet, isStuck });
+  if (step.kind !== 'none') expect(step.reason.indexOf(REASONS[step.cause]), 'the reason opens with its cause').to.equal(0);
+  const what = step.kind === 'none' ? 'none' : `${step.kind} ${showMoves(step.moves)}: ${step.reason}`;
+  return blockedBy === undefined ? what : `${what} (held: ${blockedBy})`;
 }
 
 describe('arbiter: the next step', () => {
   it('gives away what a run that was seen to end had, before everything else', () => {
-    const held = holdings([4, a], [40, b], [4, c]);
+    const held = ownedRanges([4, a], [40, b], [4, c]);
     expect(sayStep({ held, allocs: [B, C], expired: [a], dead: new Set([a]) })).to.equal('assign 0+4 a3: reported dead: a1');
   });
 
   it('moves all that a draining one has to the others, in one plan, and never to it', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 6 };
-    const given = { held: holdings([10, a], [10, b], [10, c]), allocs: [B, C], draining: [A], policy };
+    const given = { held: ownedRanges([10, a], [10, b], [10, c]), allocs: [B, C], draining: [A], policy };
     expect(sayStep(given)).to.equal('planMove 0+5 a2 5+5 a3: draining: a1');
-    const granted = holdings([3, a, b], [3, c], [4, a], [10, b], [10, c]);
-    expect(sayStep({ ...given, held: granted }, { isQuiet: false }), 'what came to it meanwhile follows').to.match(/^planMove 6\+.*: draining: a1$/);
-    expect(sayStep({ ...given, held: holdings([10, a, b], [10, b], [10, c]) }), 'all is on its way').to.equal('none');
+    const committed = ownedRanges([3, a, b], [3, c], [4, a], [10, b], [10, c]);
+    expect(sayStep({ ...given, held: committed }, { isQuiet: false }), 'what came to it meanwhile follows').to.match(
+      /^planMove 6\+.*: draining: a1$/,
+    );
+    expect(sayStep({ ...given, held: ownedRanges([10, a, b], [10, b], [10, c]) }), 'all is on its way').to.equal('none');
   });
 
   it('levels the others only once everything of a draining one is under way', () => {
     const given = { allocs: [B, C], draining: [A], policy: DEFAULT_POLICY };
-    expect(sayStep({ ...given, held: holdings([1, a], [20, b]) })).to.equal('planMove 0+1 a3: draining: a1');
-    expect(sayStep({ ...given, held: holdings([1, a, c], [20, b]) })).to.equal('planMove 12+9 a3: spread evenly');
+    expect(sayStep({ ...given, held: ownedRanges([1, a], [20, b]) })).to.equal('planMove 0+1 a3: draining: a1');
+    expect(sayStep({ ...given, held: ownedRanges([1, a, c], [20, b]) })).to.equal('planMove 12+9 a3: spread evenly');
   });
 
   it('leaves a draining one what it has while nobody can take it, and gives up on one that is silent only by its lease', () => {
-    expect(sayStep({ held: holdings([10, a]), allocs: [], draining: [A] })).to.equal('none');
-    expect(sayStep({ held: holdings([10, a]), allocs: [B], draining: [A], living: [b] })).to.equal('none');
+    expect(sayStep({ held: ownedRanges([10, a]), allocs: [], draining: [A] })).to.equal('none');
+    expect(sayStep({ held: ownedRanges([10, a]), allocs: [B], draining: [A], live: [b] })).to.equal('none');
   });
 
   it('calls a move off when whom it goes to is lost, and not for a moment of silence', () => {
     const gone = candidate('a9').incarnation;
-    expect(sayStep({ held: holdings([4, a, gone], [4, b]), allocs: [A, B] })).to.equal(
+    expect(sayStep({ held: ownedRanges([4, a, gone], [4, b]), allocs: [A, B] })).to.equal(
       'planMove 0+4 a1: called off: whom the sections were to go to is lost',
     );
     expect(
-      sayStep({ held: holdings([4, a, c], [4, b]), allocs: [A, B, C], living: [a, b] }, { isQuiet: false }),
+      sayStep({ held: ownedRanges([4, a, c], [4, b]), allocs: [A, B, C], live: [a, b] }, { isQuiet: false }),
       'a new leader has not heard it yet',
     ).to.equal('none');
-    expect(sayStep({ held: holdings([4, a, c], [4, b]), allocs: [A, B, C], living: [a, b], expired: [c] })).to.match(/^planMove 0\+4 a1: called off/);
+    expect(sayStep({ held: ownedRanges([4, a, c], [4, b]), allocs: [A, B, C], live: [a, b], expired: [c] })).to.match(
+      /^planMove 0\+4 a1: called off/,
+    );
   });
 
   it('takes what was on its way from a draining one to somebody who is lost to another', () => {
     const gone = candidate('a9').incarnation;
-    expect(sayStep({ held: holdings([4, a, gone], [4, b]), allocs: [B], draining: [A] })).to.equal('planMove 0+4 a2: draining: a1');
+    expect(sayStep({ held: ownedRanges([4, a, gone], [4, b]), allocs: [B], draining: [A] })).to.equal('planMove 0+4 a2: draining: a1');
   });
 
   it('calls everything off when nothing gets on', () => {
-    const given = { held: holdings([4, a, b], [4, b]), allocs: [A, B] };
+    const given = { held: ownedRanges([4, a, b], [4, b]), allocs: [A, B] };
     expect(sayStep(given, { isQuiet: false })).to.equal('none');
     expect(sayStep(given, { isStuck: true })).to.equal('planMove 0+4 a1: called off: planned moves do not get on');
   });
 
   it('spreads evenly only when all is quiet', () => {
-    const given = { held: holdings([10, a]), allocs: [A, B] };
+    const given = { held: ownedRanges([10, a]), allocs: [A, B] };
     expect(sayStep(given, { isQuiet: false })).to.equal('none');
     expect(sayStep(given)).to.equal('planMove 5+5 a2: spread evenly');
   });
 
   it('does nothing by itself while it is paused, not even a takeover, but tells what it would do', () => {
     const policy = { ...DEFAULT_POLICY, isPaused: true };
-    const given = { held: holdings([4, a], [4, b]), allocs: [A, B], policy, expired: [a] };
+    const given = { held: ownedRanges([4, a], [4, b]), allocs: [A, B], policy, expired: [a] };
     expect(sayStep(given)).to.equal('none (held: paused by an operator)');
-    const { step, heldBy } = outlookOf(situationOf(given));
-    expect([step.kind, heldBy]).to.deep.equal(['assign', 'paused by an operator']);
+    const { step, blockedBy } = previewStep(plannerInputOf(given));
+    expect([step.kind, blockedBy]).to.deep.equal(['assign', 'paused by an operator']);
   });
 
   it('covers each section at most once and gives nothing to the dead, the draining or the silent, whatever is on its way', () => {
@@ -84,9 +90,9 @@ describe('arbiter: the next step', () => {
       const allocs = all.filter((each) => !draining.includes(each));
       const expired = [a, b, c, d].filter(() => random.chance(0.2));
       const dead = new Set(expired.filter(() => random.chance(0.5)));
-      const living = [a, b, c, d].filter((run) => !expired.includes(run) && random.chance(0.9));
+      const live = [a, b, c, d].filter((run) => !expired.includes(run) && random.chance(0.9));
       const owners = [a, b, c, d, undefined];
-      const held = holdings(
+      const held = ownedRanges(
         ...Array.from({ length: 1 + random.below(12) }, () => {
           const owner = random.pick(owners);
           const next = owner !== undefined && random.chance(0.3) ? random.pick([a, b, c, d]) : undefined;
@@ -94,16 +100,16 @@ describe('arbiter: the next step', () => {
         }),
       );
       const policy = { ...DEFAULT_POLICY, movesInFlightMax: 1 + random.below(30) };
-      const live = allocs.filter(({ incarnation: run }) => !dead.has(run));
-      const situation = situationOf({ held, allocs: live, draining, expired, dead, living, policy });
-      const { step } = nextStep(situation, { isQuiet: true, isStuck: random.chance(0.1) });
+      const notDead = allocs.filter(({ incarnation: run }) => !dead.has(run));
+      const input = plannerInputOf({ held, allocs: notDead, draining, expired, dead, live, policy });
+      const { step } = nextStep(input, { isQuiet: true, isStuck: random.chance(0.1) });
       if (step.kind === 'none') continue;
       const sections = movedBy(step.moves);
       expect(new Set(sections).size, `seed ${seed}`).to.equal(sections.length);
       for (const { to } of step.moves) {
-        expect(living, `seed ${seed}`).to.include(to.incarnation);
+        expect(live, `seed ${seed}`).to.include(to.incarnation);
         expect(
-          live.map(({ id }) => id),
+          notDead.map(({ id }) => id),
           `seed ${seed}`,
         ).to.include(to.id);
       }

@@ -1,5 +1,5 @@
-import type { Candidate, ClusterView, Holding, LoadMap, Move } from '../../../src/arbiter/cluster-view.js';
-import type { Situation } from '../../../src/arbiter/planner-input.js';
+import type { Candidate, ClusterView, OwnedRange, LoadMap, Move } from '../../../src/arbiter/cluster-view.js';
+import type { PlannerInput } from '../../../src/arbiter/planner-input.js';
 import { type AllocId, type Incarnation, parseAllocId, parseIncarnation, toSectionId } from '../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
@@ -14,12 +14,20 @@ export function incarnation(id: string, run = 1): Incarnation {
 }
 
 /** Side by side from section 0: `[4, a1], [2, undefined], [1, a1, a2]` is four sections of a1, two of nobody, and one that moves from a1 to a2. */
-export function holdings(...runs: readonly (readonly [number, Incarnation | undefined, Incarnation?])[]): readonly Holding[] {
+export function ownedRanges(...runs: readonly (readonly [number, Incarnation | undefined, Incarnation?])[]): readonly OwnedRange[] {
   let end = 0;
-  return runs.map(([sectionCount, holder, next]) => {
+  return runs.map(([sectionCount, ownerIncarnation, next]) => {
     const firstSection = toSectionId(end);
     end += sectionCount;
-    return { firstSection, sectionCount, holder, holderId: holder && idOf(holder), next, heir: undefined, isPinned: false };
+    return {
+      firstSection,
+      sectionCount,
+      ownerIncarnation,
+      ownerId: ownerIncarnation && idOf(ownerIncarnation),
+      next,
+      counterHolder: undefined,
+      isPinned: false,
+    };
   });
 }
 
@@ -28,7 +36,7 @@ function idOf(run: Incarnation): AllocId {
   return parseAllocId(Buffer.from(run.slice(0, 30).replace(/(00)+$/, ''), 'hex').toString());
 }
 
-export function viewOf(allocs: readonly Candidate[], held: readonly Holding[], more: Partial<ClusterView> = {}): ClusterView {
+export function viewOf(allocs: readonly Candidate[], held: readonly OwnedRange[], more: Partial<ClusterView> = {}): ClusterView {
   return {
     term: 3,
     version: { generation: 1, value: 7 },
@@ -40,93 +48,95 @@ export function viewOf(allocs: readonly Candidate[], held: readonly Holding[], m
     allocs,
     draining: [],
     dead: new Set(),
-    holdings: held,
+    ownedRanges: held,
     ...more,
   };
 }
 
 /** Who has how many once the moves are done, by id; what nobody has counts for ''. */
 export function countsAfter(
-  { allocs, holdings: held }: Pick<ClusterView, 'allocs' | 'holdings'>,
+  { allocs, ownedRanges: held }: Pick<ClusterView, 'allocs' | 'ownedRanges'>,
   moves: readonly Move[],
 ): Readonly<Record<string, number>> {
   const counts: Record<string, number> = Object.fromEntries(allocs.map(({ id }) => [id, 0]));
-  for (const id of ownersAfter({ allocs, holdings: held }, moves)) counts[id] = (counts[id] ?? 0) + 1;
+  for (const id of ownersAfter({ allocs, ownedRanges: held }, moves)) counts[id] = (counts[id] ?? 0) + 1;
   return counts;
 }
 
 /** The owner of each section once the moves are done: an id, '' for nobody, '?' for a run that is not the newest. */
-export function ownersAfter({ allocs, holdings: held }: Pick<ClusterView, 'allocs' | 'holdings'>, moves: readonly Move[]): readonly string[] {
+export function ownersAfter({ allocs, ownedRanges: held }: Pick<ClusterView, 'allocs' | 'ownedRanges'>, moves: readonly Move[]): readonly string[] {
   const newestIds = new Map<Incarnation, string>(allocs.map(({ id, incarnation: newest }) => [newest, id]));
-  const owners = held.flatMap(({ holder, sectionCount }) =>
-    Array<string>(sectionCount).fill(holder === undefined ? '' : (newestIds.get(holder) ?? '?')),
+  const owners = held.flatMap(({ ownerIncarnation, sectionCount }) =>
+    Array<string>(sectionCount).fill(ownerIncarnation === undefined ? '' : (newestIds.get(ownerIncarnation) ?? '?')),
   );
   for (const { firstSection, sectionCount, to } of moves) owners.fill(to.id, firstSection, firstSection + sectionCount);
   return owners;
 }
 
-export interface Given extends Partial<Omit<ClusterView, 'holdings'>> {
-  readonly held: readonly Holding[];
+export interface Given extends Partial<Omit<ClusterView, 'ownedRanges'>> {
+  readonly held: readonly OwnedRange[];
   /** All newest runs, when left out. */
-  readonly living?: readonly Incarnation[];
+  readonly live?: readonly Incarnation[];
   readonly expired?: readonly Incarnation[];
   /** Those that do not live, when left out. */
   readonly silent?: readonly Incarnation[];
   /** All newest runs, when left out. */
-  readonly remembered?: readonly Incarnation[];
+  readonly recentlyLive?: readonly Incarnation[];
   readonly loads?: readonly (readonly [number, number])[];
   readonly isSettled?: boolean;
-  readonly awaitsHeirs?: boolean;
+  readonly waitsForCounterHolder?: boolean;
 }
 
 /** A settled situation in which everybody is well, but for what is said otherwise. */
-export function situationOf({
+export function plannerInputOf({
   held,
-  living,
+  live,
   expired = [],
   silent,
-  remembered,
+  recentlyLive,
   loads = [],
   isSettled = true,
-  awaitsHeirs = false,
+  waitsForCounterHolder = false,
   ...more
-}: Given): Situation {
+}: Given): PlannerInput {
   const view = viewOf(more.allocs ?? [], held, more);
   const newest = [...view.allocs, ...view.draining].map((each) => each.incarnation);
-  const alive = new Set(living ?? newest.filter((run) => !expired.includes(run)));
+  const alive = new Set(live ?? newest.filter((run) => !expired.includes(run)));
   const map: LoadMap = new Map(loads.map(([section, callsPerSecond]) => [toSectionId(section), callsPerSecond]));
   return {
     view,
-    living: alive,
+    live: alive,
     expired: new Set(expired),
     silent: new Set(silent ?? newest.filter((run) => !alive.has(run))),
-    remembered: new Set(remembered ?? newest),
+    recentlyLive: new Set(recentlyLive ?? newest),
     loads: map,
     isSettled,
-    awaitsHeirs,
+    waitsForCounterHolder,
   };
 }
 
 /** The same, once these moves are done: new owners have what they got, and nothing is on its way. */
-export function afterMoves(situation: Situation, moves: readonly Move[]): Situation {
-  const { view } = situation;
-  const holders = view.holdings.flatMap(({ holder, sectionCount }) => Array<Incarnation | undefined>(sectionCount).fill(holder));
-  for (const { firstSection, sectionCount, to } of moves) holders.fill(to.incarnation, firstSection, firstSection + sectionCount);
-  return { ...situation, view: { ...view, holdings: holdings(...runsOf(holders)) } };
+export function afterMoves(input: PlannerInput, moves: readonly Move[]): PlannerInput {
+  const { view } = input;
+  const owners = view.ownedRanges.flatMap(({ ownerIncarnation, sectionCount }) =>
+    Array<Incarnation | undefined>(sectionCount).fill(ownerIncarnation),
+  );
+  for (const { firstSection, sectionCount, to } of moves) owners.fill(to.incarnation, firstSection, firstSection + sectionCount);
+  return { ...input, view: { ...view, ownedRanges: ownedRanges(...runsOf(owners)) } };
 }
 
-function runsOf(holders: readonly (Incarnation | undefined)[]): (readonly [number, Incarnation | undefined])[] {
+function runsOf(owners: readonly (Incarnation | undefined)[]): (readonly [number, Incarnation | undefined])[] {
   const runs: [number, Incarnation | undefined][] = [];
-  for (const holder of holders) {
+  for (const ownerIncarnation of owners) {
     const last = runs.at(-1);
-    if (last !== undefined && last[1] === holder) last[0] += 1;
-    else runs.push([1, holder]);
+    if (last !== undefined && last[1] === ownerIncarnation) last[0] += 1;
+    else runs.push([1, ownerIncarnation]);
   }
   return runs;
 }
 
 /** `0+4 a1 4+2 a2`. */
-export function told(moves: readonly Move[]): string {
+export function showMoves(moves: readonly Move[]): string {
   return moves.map(({ firstSection, sectionCount, to }) => `${firstSection}+${sectionCount} ${to.id}`).join(' ');
 }
 

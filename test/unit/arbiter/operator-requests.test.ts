@@ -1,21 +1,21 @@
 import { expect } from 'chai';
-import { type Wish, wishToLevel, wishToMove } from '../../../src/arbiter/operator-requests.js';
+import { type OperatorRequest, rebalanceRequest, moveRequest } from '../../../src/arbiter/operator-requests.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { DEFAULT_POLICY } from '../../../src/model/policy.js';
-import { afterMoves, candidate, countsAfter, type Given, holdings, situationOf, told } from './fixture.js';
+import { afterMoves, candidate, countsAfter, type Given, ownedRanges, plannerInputOf, showMoves } from './fixture.js';
 
 const [A, B, C] = [candidate('a1'), candidate('a2'), candidate('a3')];
 const [a, b, c] = [A.incarnation, B.incarnation, C.incarnation];
 const run = (firstSection: number, sectionCount: number) => ({ firstSection, sectionCount });
-const everybody: Given = { held: holdings([10, a], [10, b], [10, c]), allocs: [A, B, C] };
+const everybody: Given = { held: ownedRanges([10, a], [10, b], [10, c]), allocs: [A, B, C] };
 
-function said(wish: Wish, given: Given): string {
-  const { kind, moves, isPart } = wish.next(situationOf(given));
-  return `${kind} ${told(moves)}${isPart ? ' ...' : ''}`;
+function said(request: OperatorRequest, given: Given): string {
+  const { kind, moves, hasMore } = request.next(plannerInputOf(given));
+  return `${kind} ${showMoves(moves)}${hasMore ? ' ...' : ''}`;
 }
 
-function refusal(wish: Wish, given: Given): string {
-  for (const ask of [() => wish.all(situationOf(given)), () => wish.next(situationOf(given))]) {
+function refusal(request: OperatorRequest, given: Given): string {
+  for (const ask of [() => request.all(plannerInputOf(given)), () => request.next(plannerInputOf(given))]) {
     try {
       ask();
     } catch (error) {
@@ -28,84 +28,84 @@ function refusal(wish: Wish, given: Given): string {
 
 describe('operator: sections to one AllocSvr', () => {
   it('moves them, whoever has them, and leaves those that are there', () => {
-    expect(said(wishToMove(run(8, 14), B.id, ''), everybody)).to.equal('planMove 8+2 a2 20+2 a2');
+    expect(said(moveRequest(run(8, 14), B.id, ''), everybody)).to.equal('planMove 8+2 a2 20+2 a2');
   });
 
   it('takes along what is on its way to somebody else, and calls off what was leaving its target', () => {
-    expect(said(wishToMove(run(0, 6), B.id, ''), { ...everybody, held: holdings([2, a, c], [2, a, b], [2, b, c]) })).to.equal(
+    expect(said(moveRequest(run(0, 6), B.id, ''), { ...everybody, held: ownedRanges([2, a, c], [2, a, b], [2, b, c]) })).to.equal(
       'planMove 0+2 a2 4+2 a2',
     );
   });
 
   it('goes on in parts, as many as may be on their way, until all are there', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 4 };
-    const wish = wishToMove(run(0, 10), B.id, '');
-    expect(said(wish, { ...everybody, policy })).to.equal('planMove 0+4 a2 ...');
-    expect(said(wish, { ...everybody, policy, held: holdings([1, b], [3, a, b], [6, a], [10, b]) })).to.equal('planMove  ...');
-    expect(said(wish, { ...everybody, policy, held: holdings([4, b], [6, a], [10, b]) })).to.equal('planMove 4+4 a2 ...');
-    expect(said(wish, { ...everybody, policy, held: holdings([10, b]) }), 'through').to.equal('planMove ');
-    expect(wishToMove(run(0, 10), B.id, '').all(situationOf({ ...everybody, policy })), 'what it comes to').to.have.length(1);
+    const request = moveRequest(run(0, 10), B.id, '');
+    expect(said(request, { ...everybody, policy })).to.equal('planMove 0+4 a2 ...');
+    expect(said(request, { ...everybody, policy, held: ownedRanges([1, b], [3, a, b], [6, a], [10, b]) })).to.equal('planMove  ...');
+    expect(said(request, { ...everybody, policy, held: ownedRanges([4, b], [6, a], [10, b]) })).to.equal('planMove 4+4 a2 ...');
+    expect(said(request, { ...everybody, policy, held: ownedRanges([10, b]) }), 'through').to.equal('planMove ');
+    expect(moveRequest(run(0, 10), B.id, '').all(plannerInputOf({ ...everybody, policy })), 'what it comes to').to.have.length(1);
   });
 
   it('gives away at once what surely nobody serves, and names whom it takes it from', () => {
-    const given = { ...everybody, held: holdings([4, a], [4, undefined], [4, c]), expired: [a] };
-    const wish = wishToMove(run(0, 12), B.id, '');
-    expect(said(wish, given)).to.equal('assign 0+8 a2 ...');
-    expect([...wish.next(situationOf(given)).from]).to.deep.equal([a]);
-    expect(said(wish, { ...given, held: holdings([8, b], [4, c]) })).to.equal('planMove 8+4 a2');
+    const given = { ...everybody, held: ownedRanges([4, a], [4, undefined], [4, c]), expired: [a] };
+    const request = moveRequest(run(0, 12), B.id, '');
+    expect(said(request, given)).to.equal('assign 0+8 a2 ...');
+    expect([...request.next(plannerInputOf(given)).from]).to.deep.equal([a]);
+    expect(said(request, { ...given, held: ownedRanges([8, b], [4, c]) })).to.equal('planMove 8+4 a2');
   });
 
-  for (const [wish, given, answer] of [
-    [wishToMove(run(25, 6), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 25..30 are not all of this set, which has 0..29'],
-    [wishToMove(run(3, 0), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 3..2 are not all of this set, which has 0..29'],
-    [wishToMove(run(-1, 2), B.id, ''), everybody, 'INVALID_ARGUMENT: sections -1..0 are not all of this set, which has 0..29'],
-    [wishToMove(run(0, 2), candidate('a9').id, ''), everybody, 'INVALID_ARGUMENT: no AllocSvr a9 may have sections; there are a1, a2, a3'],
+  for (const [request, given, answer] of [
+    [moveRequest(run(25, 6), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 25..30 are not all in this set, which has 0..29'],
+    [moveRequest(run(3, 0), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 3..2 are not all in this set, which has 0..29'],
+    [moveRequest(run(-1, 2), B.id, ''), everybody, 'INVALID_ARGUMENT: sections -1..0 are not all in this set, which has 0..29'],
+    [moveRequest(run(0, 2), candidate('a9').id, ''), everybody, 'INVALID_ARGUMENT: no AllocSvr a9 may have sections; there are a1, a2, a3'],
     [
-      wishToMove(run(0, 2), C.id, ''),
+      moveRequest(run(0, 2), C.id, ''),
       { ...everybody, allocs: [A, B], draining: [C] },
       'INVALID_ARGUMENT: AllocSvr a3 is draining: it gets no sections',
     ],
-    [wishToMove(run(10, 5), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 10..14 are with a2 already'],
+    [moveRequest(run(10, 5), B.id, ''), everybody, 'INVALID_ARGUMENT: sections 10..14 are with a2 already'],
     [
-      wishToMove(run(0, 5), B.id, ''),
-      { ...everybody, living: [a, c] },
-      'UNAVAILABLE: AllocSvr a2 was not heard of within its lease: it could not serve them',
+      moveRequest(run(0, 5), B.id, ''),
+      { ...everybody, live: [a, c] },
+      'UNAVAILABLE: AllocSvr a2 has not renewed its lease, so it cannot serve the sections',
     ],
     [
-      wishToMove(run(0, 5), B.id, ''),
-      { ...everybody, living: [b, c] },
-      'UNAVAILABLE: section 0 is with a1, which is silent, and its lease is not surely over; ask again',
+      moveRequest(run(0, 5), B.id, ''),
+      { ...everybody, live: [b, c] },
+      'UNAVAILABLE: section 0 is with a1, which is silent, and its lease may still be valid; try again',
     ],
   ] as const) {
     it(`says what is wrong: ${answer}`, () => {
-      expect(refusal(wish, given)).to.equal(answer);
+      expect(refusal(request, given)).to.equal(answer);
     });
   }
 
   it('says in the history what was wanted, when the operator does not', () => {
-    expect(wishToMove(run(8, 14), B.id, '').reason).to.equal('sections 8..21 to a2');
-    expect(wishToMove(run(8, 14), B.id, 'too hot').reason).to.equal('too hot');
+    expect(moveRequest(run(8, 14), B.id, '').reason).to.equal('sections 8..21 to a2');
+    expect(moveRequest(run(8, 14), B.id, 'too hot').reason).to.equal('too hot');
   });
 });
 
-describe('operator: everybody level', () => {
+describe('operator: rebalance', () => {
   it('levels however little is out of it, in parts, and comes to an end though loads change', () => {
     const policy = { ...DEFAULT_POLICY, movesInFlightMax: 3 };
-    const wish = wishToLevel('');
-    let situation = situationOf({ ...everybody, policy, held: holdings([17, a], [13, b], [0, c]) });
+    const request = rebalanceRequest('');
+    let input = plannerInputOf({ ...everybody, policy, held: ownedRanges([17, a], [13, b], [0, c]) });
     let parts = 0;
-    for (let step = wish.next(situation); step.moves.length > 0; step = wish.next(situation)) {
-      situation = { ...afterMoves(situation, step.moves), loads: new Map([[situation.view.holdings[0]!.firstSection, 1_000 * parts]]) };
+    for (let step = request.next(input); step.moves.length > 0; step = request.next(input)) {
+      input = { ...afterMoves(input, step.moves), loads: new Map([[input.view.ownedRanges[0]!.firstSection, 1_000 * parts]]) };
       parts += 1;
     }
-    expect([parts, countsAfter(situation.view, [])]).to.deep.equal([4, { a1: 10, a2: 10, a3: 10 }]);
+    expect([parts, countsAfter(input.view, [])]).to.deep.equal([4, { a1: 10, a2: 10, a3: 10 }]);
   });
 
   it('leaves out whom it cannot give to any more', () => {
-    const wish = wishToLevel('because');
-    const given = { ...everybody, held: holdings([12, a], [0, b], [0, c]), policy: { ...DEFAULT_POLICY, movesInFlightMax: 2 } };
-    expect(said(wish, given)).to.equal('planMove 4+2 a2 ...');
-    expect(said(wish, { ...given, living: [a, c] })).to.equal('planMove 8+2 a3 ...');
-    expect(wish.reason).to.equal('because');
+    const request = rebalanceRequest('because');
+    const given = { ...everybody, held: ownedRanges([12, a], [0, b], [0, c]), policy: { ...DEFAULT_POLICY, movesInFlightMax: 2 } };
+    expect(said(request, given)).to.equal('planMove 4+2 a2 ...');
+    expect(said(request, { ...given, live: [a, c] })).to.equal('planMove 8+2 a3 ...');
+    expect(request.reason).to.equal('because');
   });
 });

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { ERRORS, type ErrorCode, leaveOutStacks, messageOf, optional, SeqError, show } from '../../../src/base/errors.js';
+import { ERRORS, type ErrorCode, omitStackTraces, messageOf, optional, SeqError, show } from '../../../src/base/errors.js';
 
 describe('errors', () => {
   const codes = Object.keys(ERRORS) as ErrorCode[];
@@ -27,12 +27,12 @@ describe('errors', () => {
   });
 
   it('leaves the stack of a refusal out where it is told to, and never that of a bug', () => {
-    leaveOutStacks();
+    omitStackTraces();
     try {
       expect(new SeqError('UNAVAILABLE', 'no owner').stack).to.equal('SeqError: no owner');
       expect(new Error('a bug').stack).to.include('errors.test');
     } finally {
-      leaveOutStacks(false);
+      omitStackTraces(false);
     }
     expect(new SeqError('UNAVAILABLE', 'no owner').stack).to.include('errors.test');
   });

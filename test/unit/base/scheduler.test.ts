@@ -13,7 +13,7 @@ describe('FairQueue, with flows and a time budget', () => {
       done.push('|');
       if (done.filter((what) => what !== '|').length < 6) clock.defer(mark);
     };
-    for (const piece of ['a1', 'a2', 'a3', 'b1']) turns.enqueue(() => done.push(piece), piece[0]!);
+    for (const piece of ['a1', 'a2', 'a3', 'b1']) turns.enqueue(() => done.push(piece), piece[0]);
     turns.enqueue(() => {
       done.push('c1');
       turns.enqueue(() => done.push('c2'), 'c');
@@ -37,7 +37,7 @@ describe('FairQueue, with flows and a time budget', () => {
       turns.enqueue(() => {
         clock.stall(0.75);
         done.push(piece);
-      }, piece[0]!);
+      }, piece[0]);
     }
     clock.defer(() => done.push('|'));
     clock.flushDeferred();

@@ -2,7 +2,7 @@ import { type Context, context, type ContextManager, ROOT_CONTEXT, type Span as 
 import { AlwaysOnSampler, InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
 import { expect } from 'chai';
 import { every, systemClock } from '../../../src/base/clock.js';
-import { apart, onTracingFailure, Tracing } from '../../../src/base/tracing.js';
+import { withoutContext, onTracingFailure, Tracing } from '../../../src/base/tracing.js';
 
 const TRACE = '0af7651916cd43dd8448eb211c80319c';
 const SPAN = 'b7ad6b7169203331';
@@ -25,7 +25,7 @@ describe('base/tracing', () => {
     });
 
     it('goes on with the trace of a caller, and says so to the next in the same words', () => {
-      const span = tracing.served('served', `00-${TRACE}-${SPAN}-01`);
+      const span = tracing.startServerSpan('served', `00-${TRACE}-${SPAN}-01`);
       span?.end();
       const served = exporter.getFinishedSpans().at(-1);
       expect(served?.parentSpanContext?.spanId).to.equal(SPAN);
@@ -45,7 +45,7 @@ describe('base/tracing', () => {
       { title: 'nothing', traceparent: '', isTaken: false },
     ]) {
       it(`${isTaken ? 'takes' : 'does not take'} ${title}`, () => {
-        expect(tracing.served('served', traceparent) !== undefined).to.equal(isTaken);
+        expect(tracing.startServerSpan('served', traceparent) !== undefined).to.equal(isTaken);
       });
     }
 
@@ -122,7 +122,7 @@ describe('base/tracing', () => {
       const done: string[] = [];
       for (const name of ['first', 'second']) {
         Tracing.find();
-        const served = tracing.served(name, `00-${TRACE}-${SPAN}-01`);
+        const served = tracing.startServerSpan(name, `00-${TRACE}-${SPAN}-01`);
         served?.set({ name });
         served?.link(served);
         const child = tracing.child(name);
@@ -130,7 +130,7 @@ describe('base/tracing', () => {
         await tracing
           .during(tracing.start(name, served), () => Promise.reject(new Error(`${name} fails`)))
           .catch(({ message }) => done.push(message));
-        apart(() => void done.push(`${name} later`))();
+        withoutContext(() => void done.push(`${name} later`))();
       }
       return done;
     }

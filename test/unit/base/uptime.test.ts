@@ -1,6 +1,6 @@
 import { uptime } from 'node:os';
 import { expect } from 'chai';
-import { type Instant, parseUptimeMs, SteadyUptime, uptimeMs, WholeSecondUptime } from '../../../src/base/clock.js';
+import { type Instant, parseUptimeMs, CachedUptime, uptimeMs, WholeSecondUptime } from '../../../src/base/clock.js';
 import { clockJumps } from '../../../src/model/clock-jump.js';
 import { longestMs, shortestMs } from '../../../src/model/lease.js';
 
@@ -35,12 +35,12 @@ describe('uptime', () => {
   }
 });
 
-describe('SteadyUptime', () => {
+describe('CachedUptime', () => {
   const START = { monoMs: 1_000, wallMs: 50_000 };
   /** Of a machine that has been up for 9 s, and for `upMs` more when it is asked a second time. */
   const secondReading = (passed: { readonly monoMs: number; readonly wallMs: number; readonly upMs: number }): number => {
     let trueMs = 9_000;
-    const uptime = new SteadyUptime(() => trueMs);
+    const uptime = new CachedUptime(() => trueMs);
     expect(uptime.at(START.monoMs, START.wallMs)).to.equal(9_000);
     trueMs += passed.upMs;
     return uptime.at(START.monoMs + passed.monoMs, START.wallMs + passed.wallMs) - 9_000;
@@ -63,11 +63,11 @@ describe('SteadyUptime', () => {
   });
 });
 
-describe('an uptime in whole seconds, as macOS and Windows tell it', () => {
+describe('WholeSecondUptime, for macOS and Windows', () => {
   /** Reads the clocks every `everyMs`, of a machine that started at any fraction of a second and sleeps for `sleptMs` half way. */
   function readings({ phaseMs, everyMs, sleptMs = 0 }: { readonly phaseMs: number; readonly everyMs: number; readonly sleptMs?: number }): Instant[] {
     const fine = new WholeSecondUptime();
-    const uptime = new SteadyUptime((monoMs) => fine.at(monoMs, Math.floor((monoMs + phaseMs + slept(monoMs)) / 1_000) * 1_000));
+    const uptime = new CachedUptime((monoMs) => fine.at(monoMs, Math.floor((monoMs + phaseMs + slept(monoMs)) / 1_000) * 1_000));
     const slept = (monoMs: number): number => (monoMs < 30_000 ? 0 : sleptMs);
     return Array.from({ length: 60_000 / everyMs }, (_, at) => {
       const monoMs = at * everyMs;

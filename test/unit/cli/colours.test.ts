@@ -18,7 +18,7 @@ describe('colours', () => {
   it('are not for JSON', () => expect(inColour('{ "health": "healthy" }', paint)).to.equal('{ "health": "healthy" }'));
 
   it('are left out where nobody looks, unless they are asked for', () => {
-    const module = join(projectRoot, 'dist', 'src', 'cli', 'colours.js');
+    const module = join(projectRoot, 'dist', 'src', 'cli', 'output.js');
     const said = (env: NodeJS.ProcessEnv): string =>
       spawnSync(process.execPath, ['-e', `import(${JSON.stringify(module)}).then(({ inColour }) => process.stdout.write(inColour('healthy')))`], {
         encoding: 'utf8',

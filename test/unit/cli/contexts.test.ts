@@ -5,7 +5,7 @@ import { join, relative } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { createCa, createLeaf } from '../../../src/cli/commands/cert.js';
-import { deleteContext, setContext } from '../../../src/cli/commands/context.js';
+import { deleteContext, setContext } from '../../../src/cli/commands/config.js';
 import { parseConnection } from '../../../src/cli/connection.js';
 import { type Context, contextFile, parseContexts, readContexts, Settings, writeContexts } from '../../../src/cli/contexts.js';
 

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { type Inspection, type NodeAnswer, requireTold } from '../../../src/cli/inspect.js';
+import { type Inspection, type NodeAnswer, requireAccess } from '../../../src/cli/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
 
 describe('what the nodes of a cluster told', () => {
@@ -12,12 +12,12 @@ describe('what the nodes of a cluster told', () => {
   const of = (...answers: readonly NodeAnswer[]): Inspection => ({ table, answers });
 
   it('is nothing where the caller may not ask: that is said, and not that they are down', () => {
-    expect(() => requireTold(of(silent, denied)))
+    expect(() => requireAccess(of(silent, denied)))
       .to.throw(SeqError, "client 'orders' may not call it")
       .with.property('code', 'PERMISSION_DENIED');
   });
 
   it('counts as soon as one of them told something, and when they are all silent', () => {
-    for (const inspection of [of(denied, told), of(silent)]) expect(requireTold(inspection)).to.equal(inspection);
+    for (const inspection of [of(denied, told), of(silent)]) expect(requireAccess(inspection)).to.equal(inspection);
   });
 });

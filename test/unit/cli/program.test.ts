@@ -96,7 +96,7 @@ describe('program', function () {
     [['member', 'update', 'd', '--address', 'h'], "got 'h'"],
     [['member', 'replace', 'd', 'e'], 'both NEWNAME and ADDR, or neither'],
     [['leader', 'transfer', 'd e'], "got 'd e'"],
-    [['seq', 'next', '1', '--_', 'x'], 'a flag has a name that none can have'],
+    [['seq', 'next', '1', '--_', 'x'], 'invalid flag name'],
     [['section', 'mvoe', '1', '--to', 'a'], "unknown command 'mvoe'; did you mean move?"],
     [['polcy', 'show'], "unknown command 'polcy'; did you mean policy?"],
     [['section', 'show', '1..2'], 'section show takes one section, got 1..2'],
@@ -134,8 +134,9 @@ describe('program', function () {
     [['bench', '--rat', '5', '--yes'], 'unknown flag --rat; did you mean --rate?'],
     [['seq', 'next', '42', '-o', 'xml'], "--output must be one of table, wide, json, yaml, or id for lists, got 'xml'"],
     [['leader', 'step-down', '-o', 'id'], '-o id is for lists, and leader step-down prints none; there are table, wide, json, yaml'],
-    [['config', 'set-context', 'a', '--default-output', 'id'], 'id is for lists alone'],
-    [['store', 'quota'], 'there is no store quota: the state has one size for ever'],
+    [['config', 'set-context', 'a', '--default-output', 'id'], 'only lists support it'],
+    [['section', 'split', '5'], 'there is no section split: the section size is fixed'],
+    [['store', 'quota'], 'there is no store quota: the state has a fixed size'],
     [['route', 'diff', '1', 'now'], "a version is GENERATION.NUMBER or NUMBER, as route history shows it, got 'now'"],
     [['route', 'history', '--limit', '0'], '--limit must be at least 1, got 0'],
     [['section', 'pin', 'all'], "sections are ID or FIRST..LAST, whole numbers from 0, got 'all'"],
@@ -143,7 +144,7 @@ describe('program', function () {
     [['seq', 'next', '42', '--timeout', '5'], "got '5'"],
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],
     [['seq', 'next', '42', '--endpoints', 'localhost'], 'localhost'],
-    [['seq', 'next', '42', '--endpoints', 'a:1,,b:2'], 'several with commas'],
+    [['seq', 'next', '42', '--endpoints', 'a:1,,b:2'], 'comma-separated list'],
     [['seq', 'next', 'x'], "uid must be a bigint, a safe integer or a decimal string, got 'x'"],
     [['seq', 'next', '-1'], "uid must be in [0, 18446744073709551615], got '-1'"],
     [['seq', 'next', '18446744073709551616'], "got '18446744073709551616'"],
@@ -232,11 +233,11 @@ describe('program', function () {
     try {
       // What the commands need is loaded before anything is measured.
       await Promise.all(lines.map((line) => run(...line.split(' '), '--endpoints', endpoint, '--timeout', '1ms')));
-      const begunMs = systemClock.nowMs();
+      const startMs = systemClock.nowMs();
       const ended = await Promise.all(
         lines.map(async (line) => {
           const { code, talk } = await run(...line.split(' '), '--endpoints', endpoint, '--timeout', '400ms');
-          return { line, code, talk, tookMs: systemClock.nowMs() - begunMs };
+          return { line, code, talk, tookMs: systemClock.nowMs() - startMs };
         }),
       );
       for (const { line, code, talk, tookMs } of ended) {
@@ -268,10 +269,10 @@ describe('program', function () {
       ['cluster', 'status'],
       ['route', 'show'],
     ]) {
-      const begunMs = systemClock.nowMs();
+      const startMs = systemClock.nowMs();
       const { code, talk } = await run(...command, '--endpoints', '127.0.0.1:1,127.0.0.1:2');
       expect(talk).to.include('error UNAVAILABLE: nobody listens at 127.0.0.1:1, 127.0.0.1:2').and.to.include('is the cluster running?');
-      expect([code, systemClock.nowMs() - begunMs < 3_000]).to.deep.equal([3, true]);
+      expect([code, systemClock.nowMs() - startMs < 3_000]).to.deep.equal([3, true]);
     }
   });
 

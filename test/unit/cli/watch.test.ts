@@ -5,10 +5,10 @@ import { watch } from '../../../src/cli/watch.js';
 import { VirtualClock } from '../virtual-clock.js';
 
 /** What a look does: prints this with exit code 0, or fails. */
-type Look = string | SeqError;
+type Poll = string | SeqError;
 
 async function watched(
-  looks: readonly Look[],
+  looks: readonly Poll[],
   { format = 'table', isScreen = false }: { readonly format?: Format; readonly isScreen?: boolean } = {},
 ) {
   const clock = new VirtualClock();
@@ -16,18 +16,18 @@ async function watched(
   const data: string[] = [];
   const told: string[] = [];
   const output = { out: (text: string) => void data.push(text), talk: (line: string) => void told.push(line) };
-  const voices = { output, terminal: { isInteractive: false, isWatched: false, isScreen, ask: () => Promise.resolve('') } };
+  const streams = { output, terminal: { isInteractive: false, isWatched: false, isScreen, ask: () => Promise.resolve('') } };
   const args = { endpoints: ['h:1'], timeoutMs: looks.length * 1_000, isTimeoutGiven: true, output: format };
   let code: unknown;
   const running = watch(args, {
-    voices,
+    streams,
     clock,
     everyMs: 1_000,
-    look: async (_args, shown) => {
-      const look = left.shift() ?? 'it looked once too often';
-      if (typeof look !== 'string') throw look;
+    poll: async (_args, shown) => {
+      const poll = left.shift() ?? 'it looked once too often';
+      if (typeof poll !== 'string') throw poll;
       // In two parts, as a table and its head may come.
-      shown.output.out(look);
+      shown.output.out(poll);
       shown.output.out('\n');
       return Promise.resolve(0);
     },

@@ -1,6 +1,6 @@
 import { getEventListeners } from 'node:events';
 import { expect } from 'chai';
-import type { Stopper } from '../../../src/base/cancellation.js';
+import type { Canceller } from '../../../src/base/cancellation.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../../../src/client/retry.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -53,7 +53,7 @@ describe('client/call-scope', () => {
     const abort = new AbortController();
     const scope = new CallScope({ clock, timeoutMs: 100, signal: abort.signal });
     for (let count = 0; count < 20; count++) await scope.wait(Promise.resolve(count));
-    expect((scope.signal as Stopper).listenerCount).to.equal(1);
+    expect((scope.signal as Canceller).listenerCount).to.equal(1);
     scope.end();
     expect(clock.timerCount).to.equal(0);
     expect(getEventListeners(abort.signal, 'abort')).to.have.length(0);

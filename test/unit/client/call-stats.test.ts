@@ -1,16 +1,16 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { DURATION_BUCKETS } from '../../../src/base/histogram.js';
-import { ClientFigures } from '../../../src/client/metrics.js';
+import { ClientStats } from '../../../src/client/metrics.js';
 
-describe('client/figures', () => {
+describe('ClientStats', () => {
   it('counts calls by method and by what came of them', () => {
-    const figures = new ClientFigures();
-    figures.of('next').answered(1);
-    figures.of('next').answered(1);
-    figures.of('next').failed('TIMEOUT', 5_000);
-    figures.of('current').failed('CLOSED', 0);
-    const { requests, durationSums } = figures.read();
+    const stats = new ClientStats();
+    stats.of('next').answered(1);
+    stats.of('next').answered(1);
+    stats.of('next').failed('TIMEOUT', 5_000);
+    stats.of('current').failed('CLOSED', 0);
+    const { requests, durationSums } = stats.read();
     expect(requests.filter(({ count }) => count > 0)).to.deep.equal([
       { method: 'next', code: 'OK', count: 2 },
       { method: 'next', code: 'TIMEOUT', count: 1 },
@@ -32,33 +32,33 @@ describe('client/figures', () => {
         [bound * 1_000 * 0.999, true],
         [bound * 1_000 * 1.001, false],
       ] as const) {
-        const figures = new ClientFigures();
-        figures.of('next').answered(tookMs);
-        const row = figures.read().durations.find(({ method, le }) => method === 'next' && le === bound);
+        const stats = new ClientStats();
+        stats.of('next').answered(tookMs);
+        const row = stats.read().durations.find(({ method, le }) => method === 'next' && le === bound);
         expect(row?.count, `${tookMs} ms, at most ${bound} s`).to.equal(isWithin ? 1 : 0);
       }
     }
-    const figures = new ClientFigures();
-    for (const tookMs of [0, 0.05, 1e9]) figures.of('next').answered(tookMs);
-    const counts = figures.read().durations.filter(({ method }) => method === 'next');
+    const stats = new ClientStats();
+    for (const tookMs of [0, 0.05, 1e9]) stats.of('next').answered(tookMs);
+    const counts = stats.read().durations.filter(({ method }) => method === 'next');
     expect([counts[0]?.count, counts.at(-2)?.count, counts.at(-1)]).to.deep.equal([2, 2, { method: 'next', le: Number.POSITIVE_INFINITY, count: 3 }]);
   });
 
   it('takes the moment of the reply for that of its answers', () => {
-    const figures = new ClientFigures();
-    figures.replyAtMs = 1_010;
-    figures.answered('next', 1_000);
-    figures.answered('nextMany', 990);
-    expect(figures.read().durationSums.filter(({ seconds }) => seconds > 0)).to.deep.equal([
+    const stats = new ClientStats();
+    stats.replyAtMs = 1_010;
+    stats.answered('next', 1_000);
+    stats.answered('nextMany', 990);
+    expect(stats.read().durationSums.filter(({ seconds }) => seconds > 0)).to.deep.equal([
       { method: 'next', seconds: 0.01 },
       { method: 'nextMany', seconds: 0.02 },
     ]);
   });
 
   it('counts attempts that were followed by another one, by reason', () => {
-    const figures = new ClientFigures();
-    for (const code of ['NOT_OWNER', 'UNAVAILABLE', 'NOT_OWNER'] as const) figures.retried(new SeqError(code, 'so it was'));
-    expect(figures.read().retries).to.deep.equal([
+    const stats = new ClientStats();
+    for (const code of ['NOT_OWNER', 'UNAVAILABLE', 'NOT_OWNER'] as const) stats.retried(new SeqError(code, 'so it was'));
+    expect(stats.read().retries).to.deep.equal([
       { reason: 'NOT_OWNER', count: 2 },
       { reason: 'UNAVAILABLE', count: 1 },
     ]);

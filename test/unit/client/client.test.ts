@@ -83,6 +83,25 @@ describe('client/client', () => {
       await expectIdle(client, clock);
     });
 
+    it('rejects a second restore of the same snapshot after it has followed the first', async () => {
+      const [a, b, c] = [OWN, FOREIGN, 'c'.repeat(32)];
+      const server = await startNamed(a, 1);
+      const client = await connectTo([server.address], a);
+      await client.next(5n);
+      const second = await startNamed(c, 3, [a]);
+      const stores = [{ id: 1, name: 'store-1', address: second.address }];
+      server.setTable({ ...server.table, stores, version: { generation: 2, value: 1 }, clusterId: b, formerClusterIds: [a] });
+      await client.next(5n);
+      expect(client.status().routingVersion?.generation).to.equal(2);
+      await server.close();
+      // The bump of C covers the numbers of A, but not necessarily those of B.
+      const error = await client.next(6n).catch((thrown: unknown) => thrown);
+      expect(error).to.have.property('code').that.is.oneOf(['UNAVAILABLE', 'TIMEOUT']);
+      expect(second.callCounts.getRoute).to.be.above(0);
+      expect([second.callCounts.next, client.status().routingVersion?.generation]).to.deep.equal([0, 2]);
+      await expectIdle(client, clock);
+    });
+
     it('says at once that all it knows belongs to another cluster, long before its time is over', async () => {
       const foreign = await startNamed(FOREIGN, 9);
       const client = await connectTo([foreign.address], OWN);

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Emitter } from '../../../src/client/metrics.js';
+import { Emitter } from '../../../src/client/events.js';
 
 describe('client/events', () => {
   it('calls the handlers of a name after the step that emitted, until they are taken off', async () => {

@@ -4,14 +4,14 @@ import { type MonotonicityViolation, SeqClient, type SeqClientMetrics, type SeqC
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { tableToWire } from '../../../src/rpc/codec/model.js';
 import type { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Wire } from '../../../src/rpc/transport.js';
+import type { Transport } from '../../../src/rpc/transport.js';
 import { expectIdle } from '../idle.js';
 import { SkippingClock } from '../skipping-clock.js';
 import { VirtualClock } from '../virtual-clock.js';
 import { fakeChannels, type FakeStream } from './fake-stream.js';
 import { tableOf } from './tables.js';
 
-describe('client/client, what it tells of itself', () => {
+describe('client/client, metrics', () => {
   it('counts every call once, whichever way it went, and why some were tried again', async () => {
     const clock = new SkippingClock();
     await using server = await MemorySeqServer.start();
@@ -114,7 +114,9 @@ function clientOf(onFrame: OnFrame, options: Partial<SeqClientOptions> = {}) {
     },
     () => Promise.resolve({ routing: tableToWire(tableOf(1, ['a:1'])) }),
   );
-  const wire = { channel: ({ address }: { readonly address: string }) => ({ ...channels.to(address), close: () => undefined }) } as unknown as Wire;
+  const wire = {
+    channel: ({ address }: { readonly address: string }) => ({ ...channels.to(address), close: () => undefined }),
+  } as unknown as Transport;
   const client = SeqClient.lazy({ endpoints: ['a:1'], wire, ...options });
   const violations: MonotonicityViolation[] = [];
   client.on('monotonicityViolation', (violation) => violations.push(violation));

@@ -5,6 +5,23 @@ const ENDPOINTS = ['127.0.0.1:7070'];
 const DEFAULTS = { timeoutMs: 700, strict: false };
 
 describe('client/options', () => {
+  describe('cluster', () => {
+    const ID = '0123456789abcdef0123456789abcdef';
+    const parse = (cluster: unknown) => parseClientOptions({ endpoints: ['a:1'], cluster: cluster as string }).cluster;
+
+    it('is optional, and accepts 32 hex digits in either case or as a UUID', () => {
+      expect([undefined, ID, ID.toUpperCase(), '01234567-89AB-CDEF-0123-456789ABCDEF'].map(parse)).to.deep.equal([undefined, ID, ID, ID]);
+    });
+
+    it('rejects anything else', () => {
+      for (const cluster of ['', ID.slice(1), `${ID}0`, `g${ID.slice(1)}`, `${ID}\n`, 7, null, [ID]]) {
+        expect(() => parse(cluster), String(cluster))
+          .to.throw(/cluster must be 32 hex digits, got /)
+          .with.property('code', 'INVALID_ARGUMENT');
+      }
+    });
+  });
+
   it('fills in the documented defaults', () => {
     expect(parseClientOptions({ endpoints: [...ENDPOINTS, ...ENDPOINTS] })).to.deep.include({
       endpoints: ENDPOINTS,
@@ -22,7 +39,7 @@ describe('client/options', () => {
     { options: { endpoints: ['127.0.0.1:70700'] }, rule: /'127.0.0.1:70700'/ },
     { options: { endpoints: ['127.0.0.1:0'] }, rule: /port in \[1, 65535\]/ },
     { options: { endpoints: [7070] }, rule: /must be a string, host:port, got 7070/ },
-    { options: { endpoints: ENDPOINTS, token: 'abc' }, rule: /token needs tls: it is not sent in the open/ },
+    { options: { endpoints: ENDPOINTS, token: 'abc' }, rule: /token needs tls: it is never sent in plaintext/ },
     { options: { endpoints: ENDPOINTS, token: 'a b', tls: { ca: '' } }, rule: /^token must be 1 to 256 of (?!.*a b)/ },
     { options: { endpoints: ENDPOINTS, tls: { cert: 'x', key: 'y' } }, rule: /tls.ca must be PEM text/ },
     { options: { endpoints: ENDPOINTS, tls: { ca: 'x', certificate: 'y' } }, rule: /tls has an unknown key 'certificate'/ },

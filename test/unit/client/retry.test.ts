@@ -1,19 +1,19 @@
 import { expect } from 'chai';
 import { type ErrorCode, SeqError, type SeqErrorOptions } from '../../../src/base/errors.js';
-import { Course, HOPS_MAX, Trouble } from '../../../src/client/retry.js';
+import { RetryPolicy, REDIRECTS_MAX, CallFailures } from '../../../src/client/retry-policy.js';
 import { SeededRandom } from '../seeded-random.js';
 
 const RETRY = { maxAttempts: 32, baseMs: 10, maxMs: 500 };
 const PLENTY_MS = 60_000;
 
 describe('client/retry', () => {
-  describe('Course', () => {
+  describe('RetryPolicy', () => {
     it('waits between 0 and a ceiling that doubles up to maxMs', () => {
       const highest = Array.from({ length: 12 }, () => 0);
       for (let seed = 0; seed < 200; seed++) {
-        const course = courseOf(RETRY, seed);
+        const policy = courseOf(RETRY, seed);
         for (let index = 0; index < highest.length; index++) {
-          const step = course.after(error('UNAVAILABLE'), PLENTY_MS);
+          const step = policy.after(error('UNAVAILABLE'), PLENTY_MS);
           if (step.type !== 'wait') throw new Error(step.type);
           expect(step.waitMs).to.be.within(0, Math.min(500, 10 * 2 ** index));
           highest[index] = Math.max(highest[index]!, step.waitMs);
@@ -24,8 +24,8 @@ describe('client/retry', () => {
     });
 
     it('gives up after maxAttempts tries', () => {
-      const course = courseOf({ ...RETRY, maxAttempts: 3 });
-      expect(typesOf(course, error('UNAVAILABLE'), 3)).to.deep.equal(['wait', 'wait', 'giveUp']);
+      const policy = courseOf({ ...RETRY, maxAttempts: 3 });
+      expect(typesOf(policy, error('UNAVAILABLE'), 3)).to.deep.equal(['wait', 'wait', 'giveUp']);
     });
 
     for (const code of ['INVALID_ARGUMENT', 'OUT_OF_RANGE', 'UNAUTHENTICATED', 'PERMISSION_DENIED', 'PROTOCOL', 'CLOSED'] as const) {
@@ -36,15 +36,19 @@ describe('client/retry', () => {
 
     it('follows a redirect at once, but not for ever', () => {
       const moved = error('NOT_OWNER', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } });
-      const course = courseOf(RETRY);
-      expect(course.after(moved, PLENTY_MS)).to.deep.equal({ type: 'follow', address: 'b:1' });
-      expect(typesOf(course, moved, HOPS_MAX + 1)).to.deep.equal([...Array.from({ length: HOPS_MAX - 1 }, () => 'follow'), 'wait', 'follow']);
+      const policy = courseOf(RETRY);
+      expect(policy.after(moved, PLENTY_MS)).to.deep.equal({ type: 'follow', address: 'b:1' });
+      expect(typesOf(policy, moved, REDIRECTS_MAX + 1)).to.deep.equal([
+        ...Array.from({ length: REDIRECTS_MAX - 1 }, () => 'follow'),
+        'wait',
+        'follow',
+      ]);
     });
 
     it('ends a ping-pong after maxAttempts rounds', () => {
       const moved = error('NOT_OWNER', { endpoint: 'a:1', redirect: { id: 'b', address: 'b:1' } });
-      const course = courseOf({ ...RETRY, maxAttempts: 4 });
-      const types = typesOf(course, moved, 4 * (HOPS_MAX + 1));
+      const policy = courseOf({ ...RETRY, maxAttempts: 4 });
+      const types = typesOf(policy, moved, 4 * (REDIRECTS_MAX + 1));
       expect(types.filter((type) => type === 'wait')).to.have.length(3);
       expect(types.at(-1)).to.equal('giveUp');
     });
@@ -70,56 +74,56 @@ describe('client/retry', () => {
     });
   });
 
-  describe('Trouble', () => {
+  describe('CallFailures', () => {
     it('is definite only if every attempt was', () => {
-      const trouble = new Trouble();
-      trouble.note(error('UNAVAILABLE', { definite: true, attempts: 1 }), false);
-      expect(trouble.gaveUp(error('UNAVAILABLE')).definite).to.equal(true);
-      trouble.note(error('TIMEOUT', { attempts: 1 }), false);
-      trouble.note(error('INVALID_ARGUMENT', { attempts: 1 }), false);
-      const shown = trouble.gaveUp(error('INVALID_ARGUMENT'));
+      const failures = new CallFailures();
+      failures.record(error('UNAVAILABLE', { definite: true, attempts: 1 }), false);
+      expect(failures.exhausted(error('UNAVAILABLE')).definite).to.equal(true);
+      failures.record(error('TIMEOUT', { attempts: 1 }), false);
+      failures.record(error('INVALID_ARGUMENT', { attempts: 1 }), false);
+      const shown = failures.exhausted(error('INVALID_ARGUMENT'));
       expect(shown).to.include({ code: 'INVALID_ARGUMENT', definite: false, maybeAllocated: true, attempts: 3 });
     });
 
     it('is definite when nothing was sent', () => {
-      expect(new Trouble().stopped(error('TIMEOUT'))).to.include({ code: 'TIMEOUT', definite: true, attempts: 0 });
+      expect(new CallFailures().stopped(error('TIMEOUT'))).to.include({ code: 'TIMEOUT', definite: true, attempts: 0 });
     });
 
     it('shows NOT_OWNER as UNAVAILABLE, as the error and as the cause', () => {
       const moved = error('NOT_OWNER', { attempts: 1, endpoint: 'a:1' });
-      const trouble = new Trouble();
-      trouble.note(moved, false);
-      expect(trouble.gaveUp(moved)).to.include({ code: 'UNAVAILABLE', endpoint: 'a:1', definite: true });
-      const stopped = trouble.stopped(error('TIMEOUT'));
+      const failures = new CallFailures();
+      failures.record(moved, false);
+      expect(failures.exhausted(moved)).to.include({ code: 'UNAVAILABLE', endpoint: 'a:1', definite: true });
+      const stopped = failures.stopped(error('TIMEOUT'));
       expect(stopped.cause).to.include({ code: 'UNAVAILABLE' });
       expect(stopped.message).to.not.include('NOT_OWNER');
     });
 
     it('names the last real failure as the cause, not the echo of its own end', () => {
-      const trouble = new Trouble();
+      const failures = new CallFailures();
       const refused = error('UNAVAILABLE', { attempts: 1, definite: true, endpoint: 'a:1' });
-      trouble.note(refused, false);
-      trouble.note(error('ABORTED', { attempts: 1, definite: false }), true);
-      const stopped = trouble.stopped(error('TIMEOUT'));
+      failures.record(refused, false);
+      failures.record(error('ABORTED', { attempts: 1, definite: false }), true);
+      const stopped = failures.stopped(error('TIMEOUT'));
       expect(stopped.cause).to.equal(refused);
       expect(stopped).to.include({ definite: false, attempts: 2, endpoint: 'a:1' });
     });
 
     it('keeps the reason of an abort as its cause', () => {
       const reason = new Error('the user left');
-      const trouble = new Trouble();
-      trouble.note(error('UNAVAILABLE', { attempts: 1 }), false);
-      expect(trouble.stopped(error('ABORTED', { cause: reason })).cause).to.equal(reason);
+      const failures = new CallFailures();
+      failures.record(error('UNAVAILABLE', { attempts: 1 }), false);
+      expect(failures.stopped(error('ABORTED', { cause: reason })).cause).to.equal(reason);
     });
   });
 });
 
-function courseOf(retry: typeof RETRY, seed = 1): Course {
-  return new Course({ retry, random: new SeededRandom(seed) });
+function courseOf(retry: typeof RETRY, seed = 1): RetryPolicy {
+  return new RetryPolicy({ retry, random: new SeededRandom(seed) });
 }
 
-function typesOf(course: Course, failure: SeqError, count: number): string[] {
-  return Array.from({ length: count }, () => course.after(failure, PLENTY_MS).type);
+function typesOf(policy: RetryPolicy, failure: SeqError, count: number): string[] {
+  return Array.from({ length: count }, () => policy.after(failure, PLENTY_MS).type);
 }
 
 function error(code: ErrorCode, options: SeqErrorOptions = {}): SeqError {

@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { RELEASED_COMMIT } from '../../compat/released.js';
 
 /** `| log chunk | 2 | \`81356cf\` | \`store/storage/log-chunk.ts:FORMAT\` |` */
-const ROW = /^\| .+ \| (\d+) \| `([0-9a-f]{7})` \| `([\w-]+\/[\w-]+\.ts):(\w+)` \|$/gm;
+const ROW = /^\| .+ \| (\d+) \| `([0-9a-f]{7})` \| `([\w/-]+\.ts):(\w+)` \|$/gm;
 
 describe('the table of formats', () => {
   const rows = [...readFileSync('docs/compatibility.md', 'utf8').matchAll(ROW)].map(([, version = '', commit = '', file = '', name = '']) => ({

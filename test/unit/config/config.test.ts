@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { DEFAULT_BURN_LIMITS } from '../../../src/alloc/api/limits.js';
+import { DEFAULT_ADVANCE_LIMITS } from '../../../src/alloc/api/limits.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { type AllocConfig, loadConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
 import { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
@@ -84,7 +84,7 @@ describe('config', () => {
       workers: undefined,
       raiseAheadMs: 60_000,
       strict: false,
-      limits: { operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000, ...DEFAULT_BURN_LIMITS },
+      limits: { operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000, ...DEFAULT_ADVANCE_LIMITS },
       dataDir: undefined,
       httpListen: undefined,
       adminListen: undefined,
@@ -218,7 +218,7 @@ describe('config', () => {
     ['a renewal interval of zero', withLine(ALLOC, 'renewEvery: 0ms'), ['renewEvery', '10ms to 1m']],
     ['a founding store without an id', withLine(STORE, 'nodeId:'), ['nodeId', 'is required', 'join: true']],
     ['join that is neither true nor false', withLine(STORE, 'join: 1'), ['join', 'true or false', '1']],
-    ['a joiner with an id of the file', withLine(JOINER, 'nodeId: 4'), ['nodeId', 'draws its own', '4']],
+    ['a joiner with an id of the file', withLine(JOINER, 'nodeId: 4'), ['nodeId', 'picks its own id', '4']],
     [
       'a joiner that does not say where clients reach it',
       withLine(JOINER, 'advertise:')

@@ -38,8 +38,8 @@ describe('config document', () => {
       'unknown keys, each with its line and the key that was meant',
       `${STORE}laese: 3s\nsomething: 1\n`,
       [
-        "s.yaml:14: unknown key 'laese'; did you mean lease?; a misspelt key would change nothing, so it is refused",
-        "s.yaml:15: unknown key 'something'; a misspelt key would change nothing, so it is refused",
+        "s.yaml:14: unknown key 'laese'; did you mean lease?; unknown keys are refused so that typos are noticed",
+        "s.yaml:15: unknown key 'something'; unknown keys are refused so that typos are noticed",
       ],
     ],
     [
@@ -47,7 +47,7 @@ describe('config document', () => {
       STORE.replace('    address', '    adress'),
       [
         's.yaml:10: members.0.address: is required',
-        "s.yaml:13: members.0: unknown key 'adress'; did you mean address?; a misspelt key would change nothing, so it is refused",
+        "s.yaml:13: members.0: unknown key 'adress'; did you mean address?; unknown keys are refused so that typos are noticed",
       ],
     ],
     [
@@ -76,7 +76,7 @@ describe('config document', () => {
       'an IPv6 address and a star without quotes, and of all else',
       STORE.replace('listen: 127.0.0.1:1', 'listen: [::1]:1 # [::1]:5').replace('peerListen: 127.0.0.1:2', 'peerListen: *:2') + 'lease: 3000\n',
       [
-        "s.yaml:7: is not YAML: to YAML brackets begin a list; put the address in quotes: '[::1]:1'",
+        "s.yaml:7: is not YAML: YAML reads brackets as a list; put the address in quotes: '[::1]:1'",
         "s.yaml:8: is not YAML: Unresolved alias; put a value that begins with a star in quotes: '*:2'",
         's.yaml:8: peerListen: others can reach *:2 and nothing protects it',
         's.yaml:14: lease: a duration is a number with a unit',
@@ -86,8 +86,8 @@ describe('config document', () => {
       'IPv6 addresses in lists',
       "role: alloc\nname: b\nlisten: '[::1]:3'\nstores: [[::1]:1, '[::1]:2', [fe80::1]:4]\n",
       [
-        "s.yaml:4: is not YAML: to YAML brackets begin a list; put the address in quotes: '[::1]:1'",
-        "s.yaml:4: is not YAML: to YAML brackets begin a list; put the address in quotes: '[fe80::1]:4'",
+        "s.yaml:4: is not YAML: YAML reads brackets as a list; put the address in quotes: '[::1]:1'",
+        "s.yaml:4: is not YAML: YAML reads brackets as a list; put the address in quotes: '[fe80::1]:4'",
       ],
     ],
     [
@@ -101,7 +101,7 @@ describe('config document', () => {
         's.yaml:18: adminListen: an address is host:port',
       ],
     ],
-    ['a tab', `${STORE}tls:\n\tca: x\n`, ['s.yaml:15: is not YAML: Tabs are not allowed as indentation; indent with blanks']],
+    ['a tab', `${STORE}tls:\n\tca: x\n`, ['s.yaml:15: is not YAML: Tabs are not allowed as indentation; indent with spaces']],
     [
       'a colon in a value, with what to do',
       'role: alloc\nname: a: b\n',

@@ -4,7 +4,7 @@ import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { DEFAULT_BURN_LIMITS } from '../../../src/alloc/api/limits.js';
+import { DEFAULT_ADVANCE_LIMITS } from '../../../src/alloc/api/limits.js';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom as random } from '../../../src/base/random.js';
@@ -332,7 +332,7 @@ function allocConfig(store: string): AllocConfig {
     renewEveryMs: 100,
     raiseAheadMs: 60_000,
     strict: false,
-    limits: { operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000, ...DEFAULT_BURN_LIMITS },
+    limits: { operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000, ...DEFAULT_ADVANCE_LIMITS },
     adminListen: local,
     insecure: false,
     tls: undefined,

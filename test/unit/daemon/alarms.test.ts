@@ -2,33 +2,33 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { bytesIn, DiskWatch, LOOK_EVERY_MS } from '../../../src/daemon/alarms.js';
-import { AlarmBoard } from '../../../src/model/alarms.js';
+import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS } from '../../../src/daemon/alarms.js';
+import { ActiveAlarms } from '../../../src/model/alarms.js';
 import { VirtualClock } from '../virtual-clock.js';
 
 const GIB = 1_073_741_824;
 
-describe('the watch over the disk of a store', () => {
+describe('DiskMonitor', () => {
   it('tells of a disk without room each time that it gets there, and not while it stays so', async () => {
-    const alarms = new AlarmBoard();
+    const alarms = new ActiveAlarms();
     const clock = new VirtualClock();
     let freeBytes: number | undefined = 9 * GIB;
-    const room = () => Promise.resolve(freeBytes === undefined ? undefined : { freeBytes, sizeBytes: 10 * GIB });
-    const watch = new DiskWatch({ alarms, clock, folder: '/data' }, { room, bytesIn: () => Promise.resolve(5) });
+    const space = () => Promise.resolve(freeBytes === undefined ? undefined : { freeBytes, sizeBytes: 10 * GIB });
+    const watch = new DiskMonitor({ alarms, clock, folder: '/data' }, { space, bytesIn: () => Promise.resolve(5) });
     const look = async (free: number | undefined): Promise<string[]> => {
       freeBytes = free;
-      await clock.elapse(LOOK_EVERY_MS);
+      await clock.elapse(DISK_CHECK_EVERY_MS);
       return alarms.alarms.map(({ kind, what }) => `${kind} ${what}`);
     };
     expect(await look(9 * GIB)).to.deep.equal([]);
     expect(await look(GIB / 2)).to.deep.equal(['NOSPACE 512 of 10240 MiB are free at /data']);
-    expect(watch.use).to.deep.equal({ dataBytes: 5, freeBytes: GIB / 2 });
+    expect(watch.usage).to.deep.equal({ dataBytes: 5, freeBytes: GIB / 2 });
     alarms.disarm(undefined);
     expect(await look(GIB / 4), 'somebody knows').to.deep.equal([]);
-    expect([await look(undefined), watch.use], 'nobody can say').to.deep.equal([[], undefined]);
+    expect([await look(undefined), watch.usage], 'nobody can say').to.deep.equal([[], undefined]);
     expect(await look(9 * GIB)).to.deep.equal([]);
     expect(await look(GIB / 4), 'once more').to.have.length(1);
-    watch.end();
+    watch.stop();
     alarms.disarm(undefined);
     await look(9 * GIB);
     expect(await look(GIB / 4), 'nobody looks any more').to.deep.equal([]);

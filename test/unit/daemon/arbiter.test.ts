@@ -33,11 +33,43 @@ describe('arbiter port', () => {
       ['a1', run('a1', 2).incarnation],
       ['a2', B.incarnation],
     ]);
-    expect(view.holdings).to.deep.equal([
-      { firstSection: 0, sectionCount: 15, holder: A.incarnation, holderId: A.allocId, next: undefined, heir: undefined, isPinned: false },
-      { firstSection: 15, sectionCount: 5, holder: A.incarnation, holderId: A.allocId, next: B.incarnation, heir: undefined, isPinned: false },
-      { firstSection: 20, sectionCount: 10, holder: B.incarnation, holderId: B.allocId, next: undefined, heir: undefined, isPinned: false },
-      { firstSection: 30, sectionCount: 40, holder: undefined, holderId: undefined, next: undefined, heir: undefined, isPinned: false },
+    expect(view.ownedRanges).to.deep.equal([
+      {
+        firstSection: 0,
+        sectionCount: 15,
+        ownerIncarnation: A.incarnation,
+        ownerId: A.allocId,
+        next: undefined,
+        counterHolder: undefined,
+        isPinned: false,
+      },
+      {
+        firstSection: 15,
+        sectionCount: 5,
+        ownerIncarnation: A.incarnation,
+        ownerId: A.allocId,
+        next: B.incarnation,
+        counterHolder: undefined,
+        isPinned: false,
+      },
+      {
+        firstSection: 20,
+        sectionCount: 10,
+        ownerIncarnation: B.incarnation,
+        ownerId: B.allocId,
+        next: undefined,
+        counterHolder: undefined,
+        isPinned: false,
+      },
+      {
+        firstSection: 30,
+        sectionCount: 40,
+        ownerIncarnation: undefined,
+        ownerId: undefined,
+        next: undefined,
+        counterHolder: undefined,
+        isPinned: false,
+      },
     ]);
   });
 
@@ -45,11 +77,11 @@ describe('arbiter port', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     const { port } = join(store);
-    const { holdings } = port.view()!;
+    const { ownedRanges } = port.view()!;
     store.raise(A, raiseOf(0, 1, 5_000n));
-    expect(port.view()!.holdings).to.equal(holdings);
+    expect(port.view()!.ownedRanges).to.equal(ownedRanges);
     store.assign(A, 1);
-    expect(port.view()!.holdings).to.not.equal(holdings);
+    expect(port.view()!.ownedRanges).to.not.equal(ownedRanges);
   });
 
   for (const kind of ['assign', 'planMove'] as const) {
@@ -57,7 +89,7 @@ describe('arbiter port', () => {
       const { node, port } = join(TestReplica.with(A));
       const view = port.view()!;
       const moves = [{ firstSection: toSectionId(3), sectionCount: 4, to: view.allocs[0]! }];
-      await port[kind]({ arbiterTerm: view.term, basedOn: view.version, moves, reason: 'why' });
+      await port[kind]({ arbiterTerm: view.term, basedOn: view.version, moves, cause: 'operator', reason: 'why' });
       const runs = [{ firstSection: 3, sectionCount: 4, ...A }];
       const [proposed] = node.proposed;
       expect(proposed).to.deep.include({ type: kind, arbiterTerm: 5, basedOn: view.version, runs, reason: 'why' });
@@ -75,7 +107,7 @@ describe('arbiter port', () => {
 
   it('resolves with a refusal, which is a fate too, and rejects when the fate is that the term ended', async () => {
     const { node, port } = join(TestReplica.with(A));
-    const decision = { arbiterTerm: 4, basedOn: port.view()!.version, moves: [], reason: 'of a former term' };
+    const decision = { arbiterTerm: 4, basedOn: port.view()!.version, moves: [], cause: 'operator' as const, reason: 'of a former term' };
     expect(await port.assign(decision)).to.match(/decided in term 4/);
     node.failure = new SeqError('UNAVAILABLE', 'lost its leadership');
     const error = await port.assign(decision).then(

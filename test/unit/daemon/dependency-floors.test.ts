@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { DEPENDENCY_FLOORS, dependencyFindings, isAtLeast, requireDependencies } from '../../../src/daemon/dependency-floors.js';
+import { MINIMUM_VERSIONS, dependencyFindings, isAtLeast, requireDependencies } from '../../../src/daemon/dependency-floors.js';
 import { RefusedError } from '../../../src/daemon/exit.js';
 
-describe('floors of dependencies', () => {
+describe('minimum dependency versions', () => {
   for (const [version, least, is] of [
     ['1.14.4', '1.14.4', true],
     ['1.14.10', '1.14.4', true],
@@ -26,7 +26,7 @@ describe('floors of dependencies', () => {
   it('are not above what package.json asks npm for, or a fresh install could be refused', () => {
     const { dependencies, engines } = JSON.parse(readFileSync('package.json', 'utf8'));
     const asked: Readonly<Record<string, string>> = { ...dependencies, node: engines.node };
-    for (const { name, least } of DEPENDENCY_FLOORS) {
+    for (const { name, least } of MINIMUM_VERSIONS) {
       const range = asked[name]?.replace(/^(\^|>=)/, '');
       if (range !== undefined) expect(isAtLeast(range, least), `${name}: ${range}`).to.equal(true);
     }
@@ -35,7 +35,7 @@ describe('floors of dependencies', () => {
   it('refuse to serve with a version below, naming it, the rule and why', () => {
     const findings = dependencyFindings(({ name }) => (name === '@grpc/grpc-js' ? '1.14.3' : undefined));
     expect(() => requireDependencies(findings))
-      .to.throw(RefusedError, '@grpc/grpc-js must be at least 1.14.4, got 1.14.3: a malformed request ends the server')
+      .to.throw(RefusedError, '@grpc/grpc-js must be at least 1.14.4, got 1.14.3: a malformed request crashes the server')
       .with.property('message')
       .that.includes('npm ls @grpc/grpc-js');
   });

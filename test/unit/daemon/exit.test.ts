@@ -2,7 +2,8 @@ import { expect } from 'chai';
 import { InvariantError } from '../../../src/base/assert.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { EXIT, exitCodeOf, explain, RefusedError } from '../../../src/daemon/exit.js';
-import { DamageError } from '../../../src/store/storage/errors.js';
+import { cannotListen } from '../../../src/model/address.js';
+import { CorruptionError } from '../../../src/store/storage/errors.js';
 
 describe('exit', () => {
   const rows = [
@@ -36,6 +37,18 @@ describe('exit', () => {
     expect(explain(new SeqError('TIMEOUT', 'x', { cause: busy }), { debug: false })).to.include('longer --timeout');
   });
 
+  it('recognises a refused connection by the code of its cause', () => {
+    const cause = Object.assign(new Error('any text'), { code: 'ECONNREFUSED' });
+    expect(explain(new SeqError('TIMEOUT', 'x', { cause }), { debug: false })).to.include('is the cluster running?');
+  });
+
+  it('adds no advice to a failure to listen, whatever its message', () => {
+    for (const [syscall, code] of Object.entries({ listen: 'EADDRNOTAVAIL', getaddrinfo: 'ENOTFOUND' })) {
+      const error = cannotListen('h:1', Object.assign(new Error(`${syscall} ${code}`), { syscall, code }));
+      expect(explain(error.with({ message: 'x' }), { debug: false })).to.equal('error UNAVAILABLE: x');
+    }
+  });
+
   it('speaks of TLS when one side spoke it and the other did not, and of a longer time no more', () => {
     const adviceOn = (words: string): string =>
       explain(new SeqError('TIMEOUT', 'x', { cause: new SeqError('UNAVAILABLE', words), definite: true }), { debug: false });
@@ -54,11 +67,11 @@ describe('exit', () => {
   });
 
   it('calls damage by its name, and not a bug', () => {
-    expect(explain(new DamageError('the log has a hole'), { debug: false }).split('\n')).to.deep.equal([
+    expect(explain(new CorruptionError('the log has a hole'), { debug: false }).split('\n')).to.deep.equal([
       'error DamageError: the log has a hole',
-      'keep a copy of the data directory; OPERATIONS.md says how the node comes back',
+      'keep a copy of the data directory; OPERATIONS.md explains how to recover the node',
     ]);
-    expect(exitCodeOf(new DamageError('x'))).to.equal(EXIT.failed);
+    expect(exitCodeOf(new CorruptionError('x'))).to.equal(EXIT.failed);
   });
 
   it('calls what the system refuses no bug', () => {

@@ -4,7 +4,7 @@ import { systemRandom as random } from '../../../src/base/random.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { withGateway } from '../../../src/daemon/alloc.js';
 import type { ProcessContext } from '../../../src/daemon/process.js';
-import { grpcWire } from '../../../src/rpc/transport.js';
+import { grpcTransport } from '../../../src/rpc/transport.js';
 import { ask } from '../gateway/http.js';
 
 describe('an AllocSvr with an HTTP gateway', () => {
@@ -16,7 +16,7 @@ describe('an AllocSvr with an HTTP gateway', () => {
     const running = await withGateway({
       address: '127.0.0.1:0',
       context: { clock, random, log: { write: () => undefined } as unknown as ProcessContext['log'], fail: (error) => expect.fail(String(error)) },
-      security: { wire: grpcWire, callers: undefined },
+      security: { transport: grpcTransport, callers: undefined },
       observe: () => undefined,
       watch: (gateway) => (address = gateway.address),
       watchClient: () => undefined,

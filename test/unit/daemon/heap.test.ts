@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm';
 import { expect } from 'chai';
 import { sleep, systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
-import { collectInSteps, TIDY_EVERY_MS, tidyWhenIdle } from '../../../src/daemon/heap.js';
+import { collectIncrementally, IDLE_CHECK_EVERY_MS, collectWhenIdle } from '../../../src/daemon/heap.js';
 import { TestCluster } from '../../jepsen/cluster.js';
 import { freePorts } from '../../jepsen/ports.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -34,17 +34,17 @@ describe('the heap of a server', function () {
   });
 });
 
-describe('the heap of a node that has little to do', function () {
+describe('the heap of an idle node', function () {
   this.timeout(30_000);
 
   it('is tidied once a minute, and not while the node is busy', async () => {
     const clock = new VirtualClock();
     let busyMs = 5_000;
     let collectedCount = 0;
-    const stop = tidyWhenIdle({ clock, activeMs: () => busyMs, collect: () => (collectedCount += 1) });
+    const stop = collectWhenIdle({ clock, activeMs: () => busyMs, collect: () => (collectedCount += 1) });
     const countAfter = async (newlyBusyMs: number): Promise<number> => {
       busyMs += newlyBusyMs;
-      await clock.elapse(TIDY_EVERY_MS);
+      await clock.elapse(IDLE_CHECK_EVERY_MS);
       return collectedCount;
     };
     expect([await countAfter(100), await countAfter(30_000), await countAfter(12_001), await countAfter(12_000)]).to.deep.equal([1, 1, 1, 2]);
@@ -62,7 +62,7 @@ describe('the heap of a node that has little to do', function () {
     const fullMb = usedMb();
     expect(needed).to.have.length(600_000);
     needed = undefined;
-    collectInSteps();
+    collectIncrementally();
     // V8 itself would look again after 8 s.
     for (let waits = 0; waits < 100 && usedMb() > fullMb - 25; waits += 1) await sleep(systemClock, 50);
     expect(usedMb()).to.be.below(fullMb - 25);

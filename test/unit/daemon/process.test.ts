@@ -14,7 +14,7 @@ function fakeHost(isSupervised: boolean, hasTerminal = true) {
   const handlers = new Map<string, (error: unknown) => void>();
   const exits: number[] = [];
   const sent: unknown[] = [];
-  const talk: string[] = [];
+  const stderr: string[] = [];
   let isConnected = true;
   const host: ProcessHost = {
     isSupervised,
@@ -22,7 +22,7 @@ function fakeHost(isSupervised: boolean, hasTerminal = true) {
     isConnected: () => isConnected,
     on: (event: string, handle: (error: unknown) => void) => void handlers.set(event, handle),
     send: (message) => void sent.push(message),
-    talk: (line) => void talk.push(line),
+    printError: (line) => void stderr.push(line),
     exit: (code) => {
       exits.push(code);
       throw new Exited();
@@ -35,7 +35,7 @@ function fakeHost(isSupervised: boolean, hasTerminal = true) {
       if (!(thrown instanceof Exited)) throw thrown;
     }
   };
-  return { host, exits, sent, talk, raise, disconnectBefore: () => (isConnected = false) };
+  return { host, exits, sent, stderr, raise, disconnectBefore: () => (isConnected = false) };
 }
 
 const silent: Log = { write: () => undefined, component: () => silent };
@@ -192,7 +192,7 @@ describe('process life cycle', () => {
     await runProcess({ clock: new VirtualClock(), random: new SeededRandom(1), log: silent, logThreshold, host: fake.host, serve }).catch(
       () => undefined,
     );
-    expect(fake.talk).to.deep.equal(['error INVALID_ARGUMENT: the geometry differs']);
+    expect(fake.stderr).to.deep.equal(['error INVALID_ARGUMENT: the geometry differs']);
     expect(fake.exits).to.deep.equal([2]);
   });
 

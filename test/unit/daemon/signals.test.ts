@@ -1,18 +1,18 @@
 import { expect } from 'chai';
-import { listenForQuit } from '../../../src/daemon/signals.js';
+import { listenForShutdown } from '../../../src/daemon/signals.js';
 import { VirtualClock } from '../virtual-clock.js';
 
-describe('quit', () => {
+describe('shutdown signals', () => {
   /** Raises a signal for the listeners only: SIGINT would reach mocha as well. */
   const raise = (signal: 'SIGHUP' | 'SIGTERM'): void => void process.emit(signal);
 
   it('settles at the first signal, and cuts at a second one', async () => {
     const clock = new VirtualClock();
     let cuts = 0;
-    const quit = listenForQuit({ clock, onSecond: () => (cuts += 1), isAtTerminal: true });
+    const quit = listenForShutdown({ clock, onSecondSignal: () => (cuts += 1), isAtTerminal: true });
     try {
       raise('SIGHUP');
-      expect(await quit.asked).to.equal('SIGHUP');
+      expect(await quit.requested).to.equal('SIGHUP');
       clock.advance(501);
       raise('SIGTERM');
       expect(cuts).to.equal(1);
@@ -24,7 +24,7 @@ describe('quit', () => {
   it('takes a signal that npm passes on for the same key press', () => {
     const clock = new VirtualClock();
     let cuts = 0;
-    const quit = listenForQuit({ clock, onSecond: () => (cuts += 1), isAtTerminal: true });
+    const quit = listenForShutdown({ clock, onSecondSignal: () => (cuts += 1), isAtTerminal: true });
     try {
       raise('SIGHUP');
       clock.advance(500);
@@ -42,8 +42,8 @@ describe('quit', () => {
     const reasonAfter = async (...signals: readonly ('SIGHUP' | 'SIGTERM')[]): Promise<string> => {
       let reason = 'none';
       let parent = process.pid;
-      const quit = listenForQuit({ clock, onSecond: () => undefined, isAtTerminal: false, parentPid: () => parent });
-      void quit.asked.then((why) => (reason = why));
+      const quit = listenForShutdown({ clock, onSecondSignal: () => undefined, isAtTerminal: false, parentPid: () => parent });
+      void quit.requested.then((why) => (reason = why));
       try {
         for (const signal of signals) raise(signal);
         parent = 1;
@@ -65,7 +65,7 @@ describe('quit', () => {
 
   it('leaves no listener behind', () => {
     const before = process.listenerCount('SIGTERM');
-    listenForQuit({ clock: new VirtualClock(), onSecond: () => undefined }).dispose();
+    listenForShutdown({ clock: new VirtualClock(), onSecondSignal: () => undefined }).dispose();
     expect(process.listenerCount('SIGTERM')).to.equal(before);
   });
 });

@@ -9,7 +9,7 @@ import { projectRoot } from '../../project-root.js';
 
 const MAIN = join(projectRoot, 'dist/src/cli/main.js');
 
-describe('seqsvr start with doubtful values', () => {
+describe('seqsvr start with config warnings', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-start-'));
   let ports: readonly number[];
   const running = new Set<ChildProcess>();

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { storeTelemetry } from '../../../src/daemon/telemetry.js';
-import { Tally } from '../../../src/raft/driver/stats.js';
-import { NO_FIGURES } from '../../../src/rpc/server/server.js';
+import { DriverStats } from '../../../src/raft/driver/stats.js';
+import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
 import type { StoreServer } from '../../../src/store/server.js';
 import { readPage } from '../telemetry/page.js';
 
@@ -13,13 +13,13 @@ const MEMBERS = [
 ];
 
 describe('storeTelemetry', () => {
-  const tally = new Tally({ heartbeatMs: 100 });
+  const tally = new DriverStats({ heartbeatMs: 100 });
 
   /** As much of a node as metrics look at. */
-  const serverThat = (isLeading: boolean): Pick<StoreServer, 'node' | 'gateFigures' | 'status'> =>
+  const serverThat = (isLeading: boolean): Pick<StoreServer, 'node' | 'serverStats' | 'status'> =>
     ({
-      gateFigures: {
-        connections: { openCount: 1, refusedCount: 2, silentCount: 3, strangerCount: 4, faultyCount: 9, expiredCount: 11 },
+      serverStats: {
+        connections: { openCount: 1, refusedCount: 2, silentCount: 3, wrongProtocolCount: 4, faultyCount: 9, expiredCount: 11 },
         calls: { openCount: 5, refusedCount: 6, unfinishedCount: 7, deniedCount: 8, compressedCount: 10 },
         methods: [],
       },
@@ -85,7 +85,7 @@ describe('storeTelemetry', () => {
       return ['seqsvr_store_quarantined', 'seqsvr_connections_open'].map((name) => page.get(name)?.samples.get(name));
     };
     expect(await shown()).to.deep.equal([0, 0]);
-    telemetry.watchQuarantined({ gateFigures: { ...serverThat(false).gateFigures, connections: { ...NO_FIGURES.connections, openCount: 9 } } });
+    telemetry.watchQuarantined({ serverStats: { ...serverThat(false).serverStats, connections: { ...NO_SERVER_STATS.connections, openCount: 9 } } });
     expect(await shown()).to.deep.equal([1, 9]);
     telemetry.watch(serverThat(false));
     expect(await shown()).to.deep.equal([0, 1]);
@@ -109,8 +109,8 @@ describe('storeTelemetry', () => {
   it('shows the heartbeats to the others under their names, and keeps when a backup was taken', async () => {
     const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
     telemetry.watch(serverThat(true));
-    tally.beatSent(3, 0);
-    tally.beatSent(3, 100);
+    tally.heartbeatSent(3, 0);
+    tally.heartbeatSent(3, 100);
     telemetry.observe({ type: 'backupSent', index: 1, totalBytes: 2, takenAtMs: 1_700_000_000_500 });
     const page = readPage(await telemetry.metrics.render());
     const sample = (name: string, labels = ''): number | undefined => page.get(name)?.samples.get(`${name}${labels}`);

@@ -7,7 +7,7 @@ import { expect } from 'chai';
 import { sleep, systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom } from '../../../src/base/random.js';
-import { toldOf } from '../../../src/cli/dev/dev.js';
+import { childEventText } from '../../../src/cli/dev/dev.js';
 import { layOut } from '../../../src/cli/dev/layout.js';
 import { Child, type ChildEvent, type ChildSpec, Supervisor } from '../../../src/daemon/supervisor.js';
 import { run } from '../store/fixture.js';
@@ -46,7 +46,7 @@ describe('supervisor', function () {
     processes = [];
   });
   afterEach(async () => {
-    supervisor?.cut();
+    supervisor?.killAll();
     // Whatever the supervisor believes of them.
     for (const started of processes) started.kill('SIGKILL');
     await supervisor?.stop();
@@ -126,7 +126,7 @@ describe('supervisor', function () {
     expect(existsSync(`${victim.spec.logFile}.1`)).to.equal(true);
   });
 
-  describe('what may be reported as a death (DESIGN 3.3)', () => {
+  describe('what may be reported as a death', () => {
     /** The incarnations that the children of one name were given, in the order of their runs. */
     function runsOf(name: string): string[] {
       const lines = readFileSync(`${program}.runs`, 'utf8').trim().split('\n');
@@ -166,7 +166,7 @@ describe('supervisor', function () {
     it('has no pid when there never was a process', async () => {
       const spec = { name: 'x', role: 'alloc', id: 1, configFile: 'x', logFile: undefined } as const;
       const child = new Child({ spec, program, incarnation: run('x').incarnation, spawn: (_file, args, how) => spawn('/nowhere/node', args, how) });
-      expect(await child.gone).to.match(/could not be started/);
+      expect(await child.exited).to.match(/could not be started/);
       expect(child.pid).to.equal(0);
     });
   });
@@ -177,7 +177,7 @@ describe('supervisor', function () {
     processes[0]!.send({ type: 'removed' });
     await eventsHeard(1);
     expect(events[0]).to.deep.include({ type: 'gone', how: 'ended with exit code 5', restartInMs: undefined });
-    expect(toldOf(events[0]!)).to.include('it stays down (it must not run again, as its log says)');
+    expect(childEventText(events[0]!)).to.include('it stays down (it must not run again, as its log says)');
   });
 
   it('leaves a dead child down when it was told so', async () => {
@@ -192,7 +192,7 @@ describe('supervisor', function () {
     expect(nodes.serving('alloc').map(({ spec }) => spec.name)).to.deep.equal(['alloc-1']);
   });
 
-  it('says with its last words which child could not start', async () => {
+  it('says with the end of its log which child could not start', async () => {
     const error = await make({ restart: true, refusing: 'alloc-2' })
       .start('alloc')
       .then(
@@ -232,7 +232,7 @@ describe('supervisor of a child that dies now and then', () => {
       onPids: () => undefined,
       observe: (event) => event.type === 'gone' && waits.push(event.restartInMs),
     });
-    void supervisor.startPatiently('alloc');
+    void supervisor.startWithoutDeadline('alloc');
     for (let deathCount = 1; deathCount <= 3; deathCount++) {
       await clock.elapse(60_000);
       started.at(-1)?.emit('exit', 1, null);
@@ -240,6 +240,6 @@ describe('supervisor of a child that dies now and then', () => {
       expect(started).to.have.length(deathCount + 1);
     }
     expect(waits).to.deep.equal([200, 200, 200]);
-    supervisor.cut();
+    supervisor.killAll();
   });
 });

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import type { AllocServer } from '../../../src/alloc/server.js';
 import { DurationCounts } from '../../../src/base/histogram.js';
 import { allocTelemetry } from '../../../src/daemon/telemetry.js';
-import { NO_FIGURES } from '../../../src/rpc/server/server.js';
+import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
 import { VirtualClock } from '../virtual-clock.js';
 
 describe('allocTelemetry', () => {
@@ -10,8 +10,8 @@ describe('allocTelemetry', () => {
     let walkCount = 0;
     /** As much of a node as metrics look at. */
     const server = {
-      gateFigures: NO_FIGURES,
-      exchangeFigures: {
+      serverStats: NO_SERVER_STATS,
+      exchangeStats: {
         streamCount: 0,
         frameCount: 0,
         opCount: 0,
@@ -27,7 +27,7 @@ describe('allocTelemetry', () => {
         sectionCount: 1,
         leaseLeftMsAt: () => 1_000,
         isServingAt: () => true,
-        sectionFigures: () => {
+        sectionStats: () => {
           walkCount += 1;
           return Promise.resolve({ residentUidCount: 1_024, headroomRatioMin: 0.5 });
         },

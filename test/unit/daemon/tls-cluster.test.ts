@@ -6,8 +6,8 @@ import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
-import { wireOf } from '../../../src/cli/dial.js';
-import { inspectCluster, livingNodes } from '../../../src/cli/inspect.js';
+import { transportOf } from '../../../src/cli/dial.js';
+import { inspectCluster, liveNodes } from '../../../src/cli/inspect.js';
 import { StoreFinder } from '../../../src/cli/store-finder.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { type AllocConfig, parseConfig, type StoreConfig } from '../../../src/config/config.js';
@@ -112,7 +112,7 @@ describe('a cluster with TLS', function () {
     await writeFile(path('ca'), roots.callers.cert + roots.peers.cert);
     if (own !== undefined) await Promise.all([writeFile(path('crt'), own.cert), writeFile(path('key'), own.key)]);
     const tls = { ca: path('ca'), cert: own && path('crt'), key: own && path('key'), tokenFile: undefined };
-    return new ChannelPool({ clock, wire: wireOf({ tls }) });
+    return new ChannelPool({ clock, wire: transportOf({ tls }) });
   }
 
   async function refusal(own: KeyedCertificate | undefined, port: number, peer = false): Promise<string> {
@@ -149,7 +149,7 @@ describe('a cluster with TLS', function () {
 
   it('is seen whole by an operator', async () => {
     const tls = { ca: join(folder, 'admin.ca'), cert: join(folder, 'admin.crt'), key: join(folder, 'admin.key'), tokenFile: undefined };
-    const pool = new ChannelPool({ clock, wire: wireOf({ tls }) });
+    const pool = new ChannelPool({ clock, wire: transportOf({ tls }) });
     const { answers } = await inspectCluster([allocAddress], { pool, clock, timeoutMs: 5_000 });
     pool.close();
     expect(answers.map(({ status }) => status?.name)).to.have.members(['a1', 's1', 's2', 's3']);
@@ -160,11 +160,11 @@ describe('a cluster with TLS', function () {
     const addresses = [`127.0.0.1:${stores[0]}`, allocAddress, `127.0.0.1:${port}`];
     const all = [`s1 at ${addresses[0]}`, `a1 at ${allocAddress}`];
     const [ours, other] = ['c'.repeat(32), 'd'.repeat(32)];
-    expect(await livingNodes(addresses, { clusterId: ours, tls: undefined, clock })).to.deep.equal(all);
+    expect(await liveNodes(addresses, { clusterId: ours, tls: undefined, clock })).to.deep.equal(all);
     // Whom it answers hears which cluster it is, and others are no reason to refuse.
     const tls = { ca: join(folder, 'admin.ca'), cert: join(folder, 'admin.crt'), key: join(folder, 'admin.key'), tokenFile: undefined };
-    expect(await livingNodes(addresses, { clusterId: ours, tls, clock })).to.deep.equal(all);
-    expect(await livingNodes(addresses, { clusterId: other, tls, clock })).to.deep.equal([]);
+    expect(await liveNodes(addresses, { clusterId: ours, tls, clock })).to.deep.equal(all);
+    expect(await liveNodes(addresses, { clusterId: other, tls, clock })).to.deep.equal([]);
   });
 
   it('lets no client operate it, and nobody in without a certificate', async () => {
@@ -250,7 +250,7 @@ describe('a cluster with TLS', function () {
       const pool = await poolOf(await leaf('store', 's2', roots.peers));
       const channel = pool.to(`127.0.0.1:${peers[0]}`);
       const stream = channel.duplexStream(peerMethods.deliver);
-      stream.write(deliverRequest.seal({ frame: { $case: 'hello', value: hello(nodeId, name) } }));
+      stream.write(deliverRequest.encode({ frame: { $case: 'hello', value: hello(nodeId, name) } }));
       const message = await new Promise<string>((resolve) => {
         stream.on('error', (error) => resolve(channel.errorOf(error as Parameters<typeof channel.errorOf>[0]).message));
       });

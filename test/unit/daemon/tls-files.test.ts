@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../src/cli/cert/x509.js';
-import { followTls, LOOK_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.js';
+import { watchTlsFiles, RELOAD_EVERY_MS, requireTls } from '../../../src/daemon/tls-files.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { VirtualClock } from '../virtual-clock.js';
 
@@ -43,13 +43,13 @@ describe('the certificate files of a node', () => {
   });
 
   it('are taken over when they change, and only then', async () => {
-    const { identity, close } = followTls(files, { clock, log });
+    const { identity, close } = watchTlsFiles(files, { clock, log });
     const first = identity.context;
-    clock.advance(LOOK_EVERY_MS);
+    clock.advance(RELOAD_EVERY_MS);
     expect([said, identity.context]).to.deep.equal([[], first]);
     const next = await made(100);
     put(next);
-    clock.advance(LOOK_EVERY_MS);
+    clock.advance(RELOAD_EVERY_MS);
     expect(said).to.deep.equal(['info certificateReplaced']);
     expect(identity.material.cert).to.equal(next.own.cert);
     expect(identity.context).to.not.equal(first);
@@ -57,20 +57,20 @@ describe('the certificate files of a node', () => {
   });
 
   it('change nothing while they are no good, which is said once, and are taken over when they are good again', async () => {
-    const { identity, close } = followTls(files, { clock, log });
+    const { identity, close } = watchTlsFiles(files, { clock, log });
     const first = identity.context;
     const next = await made(100);
     writeFileSync(files.cert, next.own.cert);
-    for (let look = 0; look < 3; look++) clock.advance(LOOK_EVERY_MS);
+    for (let look = 0; look < 3; look++) clock.advance(RELOAD_EVERY_MS);
     expect([said, identity.context]).to.deep.equal([['error certificateRefused'], first]);
     put(next);
-    clock.advance(LOOK_EVERY_MS);
+    clock.advance(RELOAD_EVERY_MS);
     expect(said).to.deep.equal(['error certificateRefused', 'info certificateReplaced']);
     close();
   });
 
   it('change nothing with roots that OpenSSL would pass over in silence', async () => {
-    const { identity, close } = followTls(files, { clock, log });
+    const { identity, close } = watchTlsFiles(files, { clock, log });
     const { ca } = identity.material;
     const next = await made(100);
     for (const [text, why] of [
@@ -81,7 +81,7 @@ describe('the certificate files of a node', () => {
     ] as const) {
       said = [];
       writeFileSync(files.ca, text);
-      for (let look = 0; look < 3; look++) clock.advance(LOOK_EVERY_MS);
+      for (let look = 0; look < 3; look++) clock.advance(RELOAD_EVERY_MS);
       expect(said, why).to.deep.equal(['error certificateRefused']);
       expect(reason).to.include(why);
       expect(identity.material.ca).to.equal(ca);
@@ -92,11 +92,11 @@ describe('the certificate files of a node', () => {
   it('let a node start with roots that it always started with, and say which ones are not believed', async () => {
     const next = await made(100);
     writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
-    const { identity, close } = followTls(files, { clock, log });
+    const { identity, close } = watchTlsFiles(files, { clock, log });
     expect([said, identity.material.ca]).to.deep.equal([['error certificatePassedOver'], next.ca.cert]);
     close();
     writeFileSync(files.ca, `"${next.ca.cert}"`);
-    followTls(files, { clock, log }).close();
+    watchTlsFiles(files, { clock, log }).close();
     expect(said).to.deep.equal(['error certificatePassedOver', 'error certificatePassedOver']);
   });
 
@@ -112,13 +112,13 @@ describe('the certificate files of a node', () => {
 
   it('warn when they end within two weeks', async () => {
     put(await made(13));
-    followTls(files, { clock, log }).close();
+    watchTlsFiles(files, { clock, log }).close();
     expect(said).to.deep.equal(['warn certificateEndsSoon']);
   });
 
   it('must be there and good to begin with', () => {
     writeFileSync(files.key, 'no key');
-    expect(() => followTls(files, { clock, log })).to.throw('must be PEM and belong together');
-    expect(() => followTls({ ...files, ca: join(folder, 'none') }, { clock, log })).to.throw('none');
+    expect(() => watchTlsFiles(files, { clock, log })).to.throw('must be PEM and belong together');
+    expect(() => watchTlsFiles({ ...files, ca: join(folder, 'none') }, { clock, log })).to.throw('none');
   });
 });

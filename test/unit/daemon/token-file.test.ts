@@ -3,8 +3,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { LOOK_EVERY_MS } from '../../../src/daemon/tls-files.js';
-import { followTokens, lookupIn, parseTokens, readToken, TOKENS_MAX } from '../../../src/daemon/token-file.js';
+import { RELOAD_EVERY_MS } from '../../../src/daemon/tls-files.js';
+import { watchTokenFile, lookupIn, parseTokens, readToken, TOKENS_MAX } from '../../../src/daemon/token-file.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { VirtualClock } from '../virtual-clock.js';
 
@@ -53,10 +53,10 @@ describe('a token file', () => {
     const said: string[] = [];
     const log: Log = { write: (level, event) => void said.push(`${level} ${event}`), component: () => log };
     writeFileSync(file, line('one'));
-    const { lookup, close } = followTokens(file, { clock, log });
+    const { lookup, close } = watchTokenFile(file, { clock, log });
     const put = (text: string): void => {
       writeFileSync(file, text);
-      for (let look = 0; look < 2; look++) clock.advance(LOOK_EVERY_MS);
+      for (let look = 0; look < 2; look++) clock.advance(RELOAD_EVERY_MS);
     };
     put('nonsense');
     expect([lookup('one')?.name, said]).to.deep.equal(['bob', ['error tokensRefused']]);
@@ -91,7 +91,7 @@ describe('the token of a caller', () => {
 
   for (const [why, text, rule] of [
     ['nothing', '\n# none\n', 'it holds none'],
-    ['two tokens', `${TOKEN}\n${TOKEN}\n`, '2 lines hold something'],
+    ['two tokens', `${TOKEN}\n${TOKEN}\n`, '2 lines have content'],
     ['words beside it', `${TOKEN} of bob\n`, 'a token is 1 to 256 of'],
     ['an assignment', `TOKEN="${TOKEN}"\n`, 'a token is 1 to 256 of'],
     ['letters that no header carries', `${TOKEN}ü\n`, 'a token is 1 to 256 of'],

@@ -13,11 +13,12 @@ import { systemRandom as random } from '../../../src/base/random.js';
 import { type KeyedCertificate, makeCa } from '../../../src/cli/cert/x509.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { ALL_ROUTES } from '../../../src/gateway/openapi.js';
+import { ALL_ENDPOINTS } from '../../../src/gateway/openapi.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import { ACCESS, type Principal, type Role, ROLES } from '../../../src/rpc/auth/access.js';
 import { Authenticator, type Cost } from '../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
+import { expectIdle } from '../idle.js';
 import { ca, leaf, strangers, today, yesterday } from '../rpc/certificates.js';
 import type { Reply } from './http.js';
 
@@ -42,10 +43,11 @@ describe('the HTTP gateway with TLS', () => {
   let gateway: HttpGateway;
   let identity: TlsIdentity;
   let refused: string[];
+  let isStopped: boolean;
   let charged: [string, Cost][];
 
   beforeEach(async () => {
-    [refused, charged] = [[], []];
+    [refused, charged, isStopped] = [[], [], false];
     memory = await MemorySeqServer.start();
     client = SeqClient.lazy({ endpoints: [memory.address] });
     identity = new TlsIdentity({ ca: ca.cert, ...(await leaf({ role: 'alloc', name: 'a1' })) });
@@ -63,15 +65,26 @@ describe('the HTTP gateway with TLS', () => {
       },
       limits: { drainMs: 50 },
     });
-    gateway.serve({ client, table: () => memory.table, charge: (payer, cost) => charged.push([payer, cost]) });
+    gateway.serve({ client, table: () => memory.table, charge: (quotaKey, cost) => charged.push([quotaKey, cost]) });
   });
-  afterEach(async () => {
-    await gateway.stop();
-    await client.close();
-    await memory.close();
+  afterEach(async function () {
+    try {
+      // Whatever a test had rejected, a valid call succeeds afterwards and nothing is left behind.
+      if (this.currentTest?.state === 'passed') await expectIdle(...(isStopped ? [] : [goodCall]), gateway);
+    } finally {
+      await gateway.stop();
+      await client.close();
+      await memory.close();
+    }
   });
 
-  interface Asking {
+  async function goodCall(): Promise<void> {
+    identity.replace({ ca: ca.cert, ...(await leaf({ role: 'alloc', name: 'a1' })) });
+    gateway.serve({ client, table: () => memory.table, charge: () => undefined });
+    expect((await ask({ own: alice })).status).to.equal(200);
+  }
+
+  interface TestRequest {
     readonly method?: string;
     readonly path?: string;
     readonly own?: KeyedCertificate | undefined;
@@ -80,7 +93,7 @@ describe('the HTTP gateway with TLS', () => {
     readonly body?: string;
   }
 
-  function ask({ method = 'GET', path = '/v1/uids/42', own, token, roots = ca.cert, body = '' }: Asking): Promise<Reply> {
+  function ask({ method = 'GET', path = '/v1/uids/42', own, token, roots = ca.cert, body = '' }: TestRequest): Promise<Reply> {
     const headers = {
       ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
       ...(body === '' ? {} : { 'content-type': 'application/json' }),
@@ -96,7 +109,7 @@ describe('the HTTP gateway with TLS', () => {
       asked.end(body);
     });
   }
-  const failure = (asking: Asking): Promise<string> => ask(asking).then(({ text }) => `answered ${text}`, String);
+  const failure = (asking: TestRequest): Promise<string> => ask(asking).then(({ text }) => `answered ${text}`, String);
 
   it('lets each role ask for what its table says, and nobody else for anything: the whole matrix', async () => {
     const callers: readonly [Role | undefined, KeyedCertificate | undefined][] = [
@@ -104,9 +117,9 @@ describe('the HTTP gateway with TLS', () => {
       [undefined, await leaf({ role: 'root' as 'admin', name: 'x' })],
       ...(await Promise.all(ROLES.map(async (role): Promise<[Role, KeyedCertificate]> => [role, await leaf({ role, name: 'x' })]))),
     ];
-    expect(ALL_ROUTES.map(({ name }) => name)).to.have.members(Object.keys(MAY));
+    expect(ALL_ENDPOINTS.map(({ name }) => name)).to.have.members(Object.keys(MAY));
     for (const [role, own] of callers) {
-      for (const { name, method, path, example } of ALL_ROUTES) {
+      for (const { name, method, path, example } of ALL_ENDPOINTS) {
         const body = example?.body === undefined ? '' : JSON.stringify(example.body);
         const { status, headers, json } = await ask({ method, path: path.replace('{uid}', '42'), own, body });
         const may = MAY[name];
@@ -123,7 +136,7 @@ describe('the HTTP gateway with TLS', () => {
   });
 
   it('has no route whose gRPC method has no rule, or is written to the audit trail: that is not done here', () => {
-    for (const { rpc } of ALL_ROUTES) expect(ACCESS.get(rpc)?.isAudited, rpc).to.equal(false);
+    for (const { rpc } of ALL_ENDPOINTS) expect(ACCESS.get(rpc)?.isAudited, rpc).to.equal(false);
   });
 
   it('knows a caller without a certificate by a token, as the gRPC ports do', async () => {
@@ -176,27 +189,27 @@ describe('the HTTP gateway with TLS', () => {
 
   it('ends the connections of a root that was taken away: an idle one at once, another with the answer that it waits for', async () => {
     const port = Number(gateway.address.split(':')[1]);
-    const says = 'POST /v1/uids/42:next HTTP/1.1\r\nhost: localhost\r\n\r\n';
+    const initialData = 'POST /v1/uids/42:next HTTP/1.1\r\nhost: localhost\r\n\r\n';
     const lines = await Promise.all(
       [0, 1].map(async () => {
         const socket = connect({ port, host: '127.0.0.1', ca: ca.cert, ...alice }).setEncoding('utf8');
-        const line = { socket, heard: '' };
-        socket.on('data', (chunk: string) => (line.heard += chunk));
+        const line = { socket, received: '' };
+        socket.on('data', (chunk: string) => (line.received += chunk));
         await once(socket, 'secureConnect');
         return line;
       }),
     );
     const [idle, busy] = lines as [(typeof lines)[0], (typeof lines)[0]];
-    idle.socket.write(says);
-    while (!idle.heard.includes('"seq":"1"')) await turn();
+    idle.socket.write(initialData);
+    while (!idle.received.includes('"seq":"1"')) await turn();
     memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 100 } });
-    busy.socket.write(says);
+    busy.socket.write(initialData);
     while (memory.callCounts.next < 2) await turn();
     const over = lines.map(({ socket }) => once(socket, 'close'));
     const newRoot = await makeCa({ name: 'new root', validity: today, random });
     identity.replace({ ca: newRoot.cert, ...(await leaf({ role: 'alloc', name: 'a1' }, { by: newRoot })) });
     await Promise.all(over);
-    expect(busy.heard).to.include('HTTP/1.1 200').and.to.include('"seq":"2"');
+    expect(busy.received).to.include('HTTP/1.1 200').and.to.include('"seq":"2"');
   });
 
   it('speaks TLS 1.2 and 1.3, nothing older and nothing plain', async () => {
@@ -215,21 +228,22 @@ describe('the HTTP gateway with TLS', () => {
     expect(await handshake(old).catch(String)).to.match(/alert protocol version|ECONNRESET/i);
     const plain = connectPlain(port, '127.0.0.1').on('error', () => undefined);
     plain.write('GET /v1/uids/42 HTTP/1.1\r\nhost: localhost\r\n\r\n');
-    let heard = '';
-    plain.setEncoding('latin1').on('data', (chunk: string) => (heard += chunk));
+    let received = '';
+    plain.setEncoding('latin1').on('data', (chunk: string) => (received += chunk));
     await once(plain, 'close');
-    expect(heard).to.not.include('HTTP/1.1');
+    expect(received).to.not.include('HTTP/1.1');
   });
 
   it('counts a connection until it is closed, secure or not yet, and cuts what has not said a word when it stops', async () => {
     await ask({ own: alice });
-    while (gateway.figures.openCount > 0) await turn();
+    while (gateway.stats.openCount > 0) await turn();
     const silent = connectPlain(Number(gateway.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);
-    while (gateway.figures.openCount === 0) await turn();
+    while (gateway.stats.openCount === 0) await turn();
     const over = once(silent.resume(), 'close');
     await gateway.stop();
+    isStopped = true;
     await over;
-    while (gateway.figures.openCount > 0) await turn();
+    while (gateway.stats.openCount > 0) await turn();
     gateway = await HttpGateway.start({ address: '127.0.0.1:0', clock, observe: () => undefined, onBug: () => undefined });
   });
 

@@ -9,7 +9,7 @@ export interface Reply {
   readonly json: Readonly<Record<string, unknown>> & { readonly error?: Readonly<Record<string, unknown>> };
 }
 
-export interface Question {
+export interface TestRequest {
   readonly method?: string;
   readonly path: string;
   readonly body?: string | Buffer | object;
@@ -17,7 +17,7 @@ export interface Question {
 }
 
 /** One request on a connection of its own. An object becomes JSON, but for bytes. */
-export function ask(address: string, { method = 'GET', path, body, headers = {} }: Question): Promise<Reply> {
+export function ask(address: string, { method = 'GET', path, body, headers = {} }: TestRequest): Promise<Reply> {
   const [host = '', port = ''] = address.split(':');
   const isJson = typeof body === 'object' && !Buffer.isBuffer(body);
   const all = { ...(isJson ? { 'content-type': 'application/json' } : {}), ...headers };
@@ -36,21 +36,21 @@ export function ask(address: string, { method = 'GET', path, body, headers = {} 
 }
 
 /** A connection that says what it is told, and remembers what it hears. */
-export class Line {
+export class RawConnection {
   readonly socket: Socket;
-  heard = '';
+  received = '';
 
-  constructor(address: string, says = '') {
+  constructor(address: string, initialData = '') {
     const [host = '', port = ''] = address.split(':');
-    this.socket = connect({ host, port: Number(port) }, () => void this.socket.write(says));
+    this.socket = connect({ host, port: Number(port) }, () => void this.socket.write(initialData));
     this.socket.setEncoding('utf8').on('data', (chunk: string) => {
-      this.heard += chunk;
+      this.received += chunk;
     });
     // Being cut is what tests wait for; whether it shows as an error depends on who is first.
     this.socket.on('error', () => undefined);
   }
 
-  get isOver(): Promise<void> {
+  get closed(): Promise<void> {
     return new Promise((resolve) => {
       if (this.socket.closed) resolve();
       else this.socket.once('close', () => resolve());
@@ -61,7 +61,7 @@ export class Line {
   answers(count = 1): Promise<void> {
     return new Promise((resolve) => {
       const look = (): void => {
-        if (this.socket.closed || (this.heard.match(/HTTP\/1\.1 \d/g) ?? []).length >= count) resolve();
+        if (this.socket.closed || (this.received.match(/HTTP\/1\.1 \d/g) ?? []).length >= count) resolve();
       };
       this.socket.on('data', look).once('close', look);
       look();

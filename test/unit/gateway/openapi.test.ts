@@ -3,8 +3,8 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { ERRORS, SeqError } from '../../../src/base/errors.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { ROUTES } from '../../../src/gateway/endpoints.js';
-import { ALL_ROUTES, OPENAPI, ref, SCHEMAS } from '../../../src/gateway/openapi.js';
+import { ENDPOINTS } from '../../../src/gateway/endpoints.js';
+import { ALL_ENDPOINTS, OPENAPI, ref, SCHEMAS } from '../../../src/gateway/openapi.js';
 import { HTTP_STATUS } from '../../../src/gateway/response.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import { ask, type Reply } from './http.js';
@@ -40,11 +40,11 @@ describe('the description of the HTTP gateway', () => {
   });
 
   it('has every route once, each with a name of its own, every value of its path, and schemas that are there', () => {
-    const names = ALL_ROUTES.map(({ name }) => name);
+    const names = ALL_ENDPOINTS.map(({ name }) => name);
     expect(new Set(names).size).to.equal(names.length);
     const described = Object.entries(OPENAPI.paths).flatMap(([path, methods]) => Object.keys(methods).map((method) => `${method} ${path}`));
-    expect(described).to.have.members(ALL_ROUTES.map(({ method, path }) => `${method.toLowerCase()} ${path}`));
-    for (const { path, pathFields } of ALL_ROUTES) {
+    expect(described).to.have.members(ALL_ENDPOINTS.map(({ method, path }) => `${method.toLowerCase()} ${path}`));
+    for (const { path, pathFields } of ALL_ENDPOINTS) {
       expect(
         [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => name),
         path,
@@ -56,8 +56,8 @@ describe('the description of the HTTP gateway', () => {
   });
 
   it('has examples that are true: each is asked for, in their order, and answered as they say', async () => {
-    expect(ROUTES.length).to.be.greaterThan(3);
-    for (const { method, path, isCall, answers, example } of ROUTES) {
+    expect(ENDPOINTS.length).to.be.greaterThan(3);
+    for (const { method, path, isCall, responseSchema: answers, example } of ENDPOINTS) {
       const asked = path.replaceAll(/\{(\w+)\}/g, (_whole, key: string) => example!.path[key] ?? '');
       const { status, json } = await ask(gateway.address, { method, path: asked, ...(example!.body === undefined ? {} : { body: example!.body }) });
       expect(status, path).to.equal(200);
@@ -95,7 +95,7 @@ describe('the description of the HTTP gateway', () => {
       many(1_001),
     ];
     let refusedCount = 0;
-    for (const { method, path, bodyFields } of ROUTES) {
+    for (const { method, path, bodyFields } of ENDPOINTS) {
       for (const [key, field] of Object.entries(bodyFields ?? {})) {
         for (const value of values) {
           const body = { ...(bodyFields?.['uids'] === undefined ? {} : { uids: ['1'] }), [key]: value };

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { ERRORS, SeqError } from '../../../src/base/errors.js';
-import { answerToError, HTTP_STATUS, HttpRefusal } from '../../../src/gateway/response.js';
+import { errorResponse, HTTP_STATUS, HttpError } from '../../../src/gateway/response.js';
 
 describe('the HTTP status of an error', () => {
   it('is there for every code', () => {
@@ -18,7 +18,7 @@ describe('the HTTP status of an error', () => {
 
   it('comes with code, message and what the error knows', () => {
     const error = new SeqError('RESOURCE_EXHAUSTED', 'the queue is full', { retryAfterMs: 1_001 });
-    expect(answerToError(error)).to.deep.equal({
+    expect(errorResponse(error)).to.deep.equal({
       status: 429,
       headers: { 'retry-after': '2' },
       body: { error: { code: 'RESOURCE_EXHAUSTED', message: 'the queue is full', retryable: true, definite: true, retryAfterMs: 1_001 } },
@@ -26,18 +26,18 @@ describe('the HTTP status of an error', () => {
   });
 
   it('says when a number may have been taken', () => {
-    expect(answerToError(new SeqError('TIMEOUT', 'x')).body).to.deep.include({
+    expect(errorResponse(new SeqError('TIMEOUT', 'x')).body).to.deep.include({
       error: { code: 'TIMEOUT', message: 'x', retryable: true, definite: false },
     });
   });
 
   it('is that of HTTP where the request was no request', () => {
-    const refused = new HttpRefusal(405, new SeqError('INVALID_ARGUMENT', 'x'), { allow: 'GET' });
-    expect(answerToError(refused)).to.deep.include({ status: 405, headers: { allow: 'GET' } });
+    const refused = new HttpError(405, new SeqError('INVALID_ARGUMENT', 'x'), { allow: 'GET' });
+    expect(errorResponse(refused)).to.deep.include({ status: 405, headers: { allow: 'GET' } });
   });
 
   it('tells nothing of a bug', () => {
-    const { status, body } = answerToError(new Error('the secret'));
+    const { status, body } = errorResponse(new Error('the secret'));
     expect(status).to.equal(500);
     expect(JSON.stringify(body)).to.include('INTERNAL').and.not.include('secret');
   });

@@ -5,8 +5,9 @@ import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { type GatewayEvent, type GatewayOptions, HttpGateway } from '../../../src/gateway/server.js';
+import { expectIdle } from '../idle.js';
 import { VirtualClock } from '../virtual-clock.js';
-import { ask, Line, type Question, type Reply } from './http.js';
+import { ask, RawConnection, type TestRequest, type Reply } from './http.js';
 
 const JSON_TYPE = { 'content-type': 'application/json' };
 
@@ -30,9 +31,19 @@ describe('HttpGateway', () => {
     others.push(server);
     return server;
   };
-  const post = (path: string, body?: Question['body'], headers?: Question['headers']): Promise<Reply> =>
+  const post = (path: string, body?: TestRequest['body'], headers?: TestRequest['headers']): Promise<Reply> =>
     ask(gateway.address, { method: 'POST', path, ...(body === undefined ? {} : { body }), ...(headers === undefined ? {} : { headers }) });
-  const get = (path: string, headers: Question['headers'] = {}): Promise<Reply> => ask(gateway.address, { path, headers });
+  const get = (path: string, headers: TestRequest['headers'] = {}): Promise<Reply> => ask(gateway.address, { path, headers });
+
+  /** Checks that the gateway still serves, and that no request or call is left behind. */
+  const expectRecovered = async (server: HttpGateway): Promise<void> => {
+    memory.heal();
+    server.serve({ client, table: () => memory.table, charge: () => undefined });
+    // A small gateway has room for the call only once it has noticed the disconnects.
+    await expectIdle(server);
+    await expectIdle(async () => expect((await ask(server.address, { method: 'POST', path: '/v1/uids/77:next' })).status).to.equal(200), server);
+    expect(client.status().inFlightCount).to.equal(0);
+  };
 
   beforeEach(async () => {
     bugs = [];
@@ -41,10 +52,14 @@ describe('HttpGateway', () => {
     client = SeqClient.lazy({ endpoints: [memory.address] });
     gateway = await start();
   });
-  afterEach(async () => {
-    for (const server of others.splice(0)) await server.stop();
-    await client.close();
-    await memory.close();
+  afterEach(async function () {
+    try {
+      if (this.currentTest?.state === 'passed') for (const server of others) await expectRecovered(server);
+    } finally {
+      for (const server of others.splice(0)) await server.stop();
+      await client.close();
+      await memory.close();
+    }
     expect(bugs).to.deep.equal([]);
   });
 
@@ -79,7 +94,7 @@ describe('HttpGateway', () => {
     expect((await post('/v1/uids/7%3Anext')).json).to.include({ seq: '1' });
   });
 
-  const wrong: readonly [string, Question, number, readonly string[]][] = [
+  const wrong: readonly [string, TestRequest, number, readonly string[]][] = [
     ['a uid that is no number', { path: '/v1/uids/x:next', method: 'POST' }, 400, ['uid', 'decimal', "'x'"]],
     ['a uid without digits', { path: '/v1/uids/:next', method: 'POST' }, 400, ['uid', "''"]],
     ['a negative uid', { path: '/v1/uids/-1' }, 400, ['uid must be in [0, 18446744073709551615]', '-1']],
@@ -148,15 +163,15 @@ describe('HttpGateway', () => {
   });
 
   it('answers HEAD as GET, without the body', async () => {
-    const whole = new Line(gateway.address, 'GET /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
-    const head = new Line(gateway.address, 'HEAD /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
-    await Promise.all([whole.isOver, head.isOver]);
-    const [headers = '', body = ''] = whole.heard.replace(/date: .*\r\n/i, '').split('\r\n\r\n');
+    const whole = new RawConnection(gateway.address, 'GET /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
+    const head = new RawConnection(gateway.address, 'HEAD /v1/uids/7 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
+    await Promise.all([whole.closed, head.closed]);
+    const [headers = '', body = ''] = whole.received.replace(/date: .*\r\n/i, '').split('\r\n\r\n');
     expect([headers.includes('200'), body]).to.deep.equal([true, '{"uid":"7","seq":"0","exact":true}\n']);
-    expect(head.heard.replace(/date: .*\r\n/i, '')).to.equal(`${headers}\r\n\r\n`);
-    const post = new Line(gateway.address, 'HEAD /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
-    await post.isOver;
-    expect(post.heard).to.include('HTTP/1.1 405');
+    expect(head.received.replace(/date: .*\r\n/i, '')).to.equal(`${headers}\r\n\r\n`);
+    const post = new RawConnection(gateway.address, 'HEAD /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n');
+    await post.closed;
+    expect(post.received).to.include('HTTP/1.1 405');
   });
 
   it('takes a whole address, as a proxy sends it, whose host counts before the header', async () => {
@@ -170,13 +185,13 @@ describe('HttpGateway', () => {
 
   it('takes a request that offers another protocol, body and all, and goes on with this one', async () => {
     const offer = 'connection: Upgrade, HTTP2-Settings\r\nupgrade: h2c\r\nhttp2-settings: AAMAAABkAAQAAP__\r\n';
-    const line = new Line(
+    const connection = new RawConnection(
       gateway.address,
       `POST /v1/uids/7:next HTTP/1.1\r\nhost: localhost\r\n${offer}content-type: application/json\r\ncontent-length: 11\r\n\r\n{"count":5}`,
     );
-    await line.answers();
-    line.socket.destroy();
-    expect(line.heard).to.include('HTTP/1.1 200').and.to.include('"last":"5"');
+    await connection.answers();
+    connection.socket.destroy();
+    expect(connection.received).to.include('HTTP/1.1 200').and.to.include('"last":"5"');
   });
 
   describe('with many headers', () => {
@@ -187,33 +202,33 @@ describe('HttpGateway', () => {
 
     it('reads all of them up to the bound: the length of the body, too', async () => {
       memory.setLastSeq(7, 20n);
-      const line = new Line(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax));
-      await line.answers();
-      line.socket.destroy();
-      expect(line.heard).to.include('HTTP/1.1 200').and.to.include('"seq":"21"');
+      const connection = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax));
+      await connection.answers();
+      connection.socket.destroy();
+      expect(connection.received).to.include('HTTP/1.1 200').and.to.include('"seq":"21"');
       // A body that is not read has nothing wrong in it.
-      const wrong = new Line(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax).replace('"9"', 'xyz'));
+      const wrong = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax).replace('"9"', 'xyz'));
       await wrong.answers();
       wrong.socket.destroy();
-      expect(wrong.heard).to.include('HTTP/1.1 400');
+      expect(wrong.received).to.include('HTTP/1.1 400');
     });
 
     it('refuses more, and takes no number for them', async () => {
-      const line = new Line(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax + 1));
-      await line.answers();
-      line.socket.destroy();
-      expect(line.heard).to.include('HTTP/1.1 431').and.to.include('a request has at most 64 headers, got 65');
+      const connection = new RawConnection(gateway.address, withHeaders(GATEWAY_LIMITS.headerCountMax + 1));
+      await connection.answers();
+      connection.socket.destroy();
+      expect(connection.received).to.include('HTTP/1.1 431').and.to.include('a request may have at most 64 headers, got 65');
       expect(memory.callCounts.next).to.equal(0);
     });
   });
 
   it('says what is missing in a request of HTTP/1.1 that does not say its host, which HTTP/1.0 need not', async () => {
-    const line = new Line(gateway.address, 'GET /v1/uids/7 HTTP/1.1\r\nconnection: close\r\n\r\n');
-    await line.isOver;
-    expect(line.heard).to.include('HTTP/1.1 400').and.to.include('a request of HTTP/1.1 has a host header');
-    const old = new Line(gateway.address, 'GET /v1/uids/7 HTTP/1.0\r\n\r\n');
-    await old.isOver;
-    expect(old.heard).to.include('HTTP/1.1 200');
+    const connection = new RawConnection(gateway.address, 'GET /v1/uids/7 HTTP/1.1\r\nconnection: close\r\n\r\n');
+    await connection.closed;
+    expect(connection.received).to.include('HTTP/1.1 400').and.to.include('an HTTP/1.1 request requires a host header');
+    const old = new RawConnection(gateway.address, 'GET /v1/uids/7 HTTP/1.0\r\n\r\n');
+    await old.closed;
+    expect(old.received).to.include('HTTP/1.1 200');
   });
 
   it('serves by the names of this machine on loopback', async () => {
@@ -273,192 +288,270 @@ describe('HttpGateway', () => {
     expect(String(error)).to.include('is in use by another process');
   });
 
+  describe('with many clients behind one address', () => {
+    const NEXT = 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n';
+
+    it('serves 5,000 keep-alive clients, even when all call at once', async function () {
+      this.timeout(120_000);
+      // The clients share this process with the gateway, so they may be slow to send their first request.
+      const shared = await start({ limits: { headersMaxMs: 60_000, requestMaxMs: 60_000, timeoutDefaultMs: 30_000 } });
+      const connections: RawConnection[] = [];
+      while (connections.length < 5_000) {
+        const batch = Array.from({ length: 250 }, () => new RawConnection(shared.address, NEXT));
+        connections.push(...batch);
+        for (const connection of batch) await connection.answers();
+      }
+      for (const connection of connections) connection.socket.write(NEXT);
+      for (const connection of connections) await connection.answers(2);
+      for (const connection of connections) connection.socket.destroy();
+      expect(connections.filter(({ received }) => received.match(/HTTP\/1\.1 200/g)?.length === 2).length).to.equal(5_000);
+    });
+
+    it('keeps serving the others when one client pipelines too far', async () => {
+      const greedy = new RawConnection(gateway.address, NEXT.repeat(500));
+      await greedy.closed;
+      expect((await get('/v1/uids/1')).status).to.equal(200);
+    });
+
+    it('evicts a connection that never sent a request when it is full, but not a new or a used one', async () => {
+      for (const limits of [{ connectionsMax: 2 }, { connectionsPerAddressMax: 2 }]) {
+        let nowMs = 0;
+        const small = await start({ limits, clock: { ...clock, nowMs: () => nowMs } });
+        const used = new RawConnection(small.address, NEXT);
+        await used.answers();
+        const silent = new RawConnection(small.address);
+        while (small.stats.openCount < 2) await turn();
+        const early = new RawConnection(small.address, NEXT);
+        await early.answers();
+        nowMs = 1_000;
+        expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
+        await silent.closed;
+        expect([early.received, silent.received, used.socket.closed]).to.deep.equal(['', '', false]);
+        used.socket.destroy();
+      }
+    });
+  });
+
   describe('against abuse', () => {
     const NEXT = 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n';
+    const FLOOD = 'GET /readyz HTTP/1.1\r\nhost: localhost\r\n\r\n'.repeat(500);
 
     it('cuts who does not say a word, who trickles headers, and who trickles a body, each with 408', async () => {
       const slow = await start({ limits: { headersMaxMs: 40, requestMaxMs: 60, lateCheckEveryMs: 10 } });
-      const lines = ['', 'POST /v1/uids/1:next HTTP/1.1\r\nx: ', `${NEXT}content-type: application/json\r\ncontent-length: 20\r\n\r\n{`].map(
-        (says) => new Line(slow.address, says),
+      const connections = ['', 'POST /v1/uids/1:next HTTP/1.1\r\nx: ', `${NEXT}content-type: application/json\r\ncontent-length: 20\r\n\r\n{`].map(
+        (initialData) => new RawConnection(slow.address, initialData),
       );
-      for (const line of lines) await line.isOver;
-      for (const { heard } of lines) expect(heard).to.include('HTTP/1.1 408').and.to.include('"code":"TIMEOUT"');
-      expect(slow.figures).to.include({ openCount: 0, lateCount: 3 });
+      for (const connection of connections) await connection.closed;
+      for (const { received } of connections) expect(received).to.include('HTTP/1.1 408').and.to.include('"code":"TIMEOUT"');
+      expect(slow.stats).to.include({ openCount: 0, lateCount: 3 });
       expect(memory.callCounts.next).to.equal(0);
     });
 
     it('cuts idle connections', async () => {
       const brief = await start({ limits: { keepAliveMs: 20 } });
-      const line = new Line(brief.address, `${NEXT}\r\n`);
-      await line.isOver;
-      expect(line.heard).to.include('HTTP/1.1 200');
+      const connection = new RawConnection(brief.address, `${NEXT}\r\n`);
+      await connection.closed;
+      expect(connection.received).to.include('HTTP/1.1 200');
     });
 
     it('cuts who does not read', async () => {
       const minute = 60_000;
-      const others = { headersMaxMs: minute, requestMaxMs: minute, inFlightOfOneMax: minute, beginsPerTurnMax: minute };
-      const { address, figures } = await start({ limits: { ...others, lateCheckEveryMs: 5, lateChecksMax: 2 } });
-      const line = new Line(address);
-      line.socket.pause();
+      const others = { headersMaxMs: minute, requestMaxMs: minute, pipelineDepthMax: minute, startsPerTurnMax: minute };
+      const { address, stats: figures } = await start({ limits: { ...others, lateCheckEveryMs: 5, lateChecksMax: 2 } });
+      const connection = new RawConnection(address);
+      connection.socket.pause();
       // Answers that no buffer of the system holds all of.
       const question = `GET /openapi.json HTTP/1.1\r\nhost: localhost\r\n\r\n`;
       const push = (): void => {
-        while (!line.socket.destroyed && line.socket.write(question.repeat(16)));
+        while (!connection.socket.destroyed && connection.socket.write(question.repeat(16)));
       };
-      line.socket.on('drain', push);
+      connection.socket.on('drain', push);
       push();
       while (figures.unreadCount === 0) await turn();
-      line.socket.destroy();
+      connection.socket.destroy();
       expect(figures).to.include({ unreadCount: 1, lateCount: 0 });
     });
 
     it('asks for a body only where it will take it', async () => {
       const head = (lengthBytes: number): string =>
         `${NEXT}content-type: application/json\r\nexpect: 100-continue\r\ncontent-length: ${lengthBytes}\r\n\r\n`;
-      const long = new Line(gateway.address, head(70_000));
-      await long.isOver;
-      expect(long.heard).to.match(/^HTTP\/1\.1 413/);
-      const fine = new Line(gateway.address, head(2));
+      const long = new RawConnection(gateway.address, head(70_000));
+      await long.closed;
+      expect(long.received).to.match(/^HTTP\/1\.1 413/);
+      const fine = new RawConnection(gateway.address, head(2));
       await fine.answers();
-      expect(fine.heard).to.equal('HTTP/1.1 100 Continue\r\n\r\n');
+      expect(fine.received).to.equal('HTTP/1.1 100 Continue\r\n\r\n');
       fine.socket.write('{}');
       await fine.answers(2);
-      expect(fine.heard).to.include('HTTP/1.1 200');
+      expect(fine.received).to.include('HTTP/1.1 200');
       fine.socket.destroy();
     });
 
     it('refuses headers that are too long, and what is no HTTP', async () => {
-      const long = new Line(gateway.address, `${NEXT}x: ${'y'.repeat(9_000)}\r\n\r\n`);
-      await long.isOver;
-      expect(long.heard).to.include('HTTP/1.1 431').and.to.include('at most 8192 bytes');
-      const strange = new Line(gateway.address, 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
-      await strange.isOver;
-      expect(strange.heard).to.include('HTTP/1.1 400').and.to.include('INVALID_ARGUMENT');
-      expect(gateway.figures.brokenCount).to.equal(2);
+      const long = new RawConnection(gateway.address, `${NEXT}x: ${'y'.repeat(9_000)}\r\n\r\n`);
+      await long.closed;
+      expect(long.received).to.include('HTTP/1.1 431').and.to.include('at most 8192 bytes');
+      const strange = new RawConnection(gateway.address, 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
+      await strange.closed;
+      expect(strange.received).to.include('HTTP/1.1 400').and.to.include('INVALID_ARGUMENT');
+      expect(gateway.stats.brokenCount).to.equal(2);
     });
 
     it('refuses a request whose length is said in two ways: it could hide another (smuggling)', async () => {
-      const line = new Line(gateway.address, `${NEXT}content-length: 4\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n${NEXT}\r\n`);
-      await line.isOver;
-      expect(line.heard).to.include('HTTP/1.1 400');
+      const connection = new RawConnection(gateway.address, `${NEXT}content-length: 4\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n${NEXT}\r\n`);
+      await connection.closed;
+      expect(connection.received).to.include('HTTP/1.1 400');
       expect(memory.callCounts.next).to.equal(0);
     });
 
     it('takes as many connections as it has room for, in all and of one address, and others again when some have gone', async () => {
-      for (const limits of [{ connectionsMax: 2 }, { connectionsOfOneMax: 2 }]) {
+      for (const limits of [{ connectionsMax: 2 }, { connectionsPerAddressMax: 2 }]) {
         const small = await start({ limits });
-        const two = [0, 1].map(() => new Line(small.address, `${NEXT}\r\n`));
-        for (const line of two) await line.answers();
-        const third = new Line(small.address, `${NEXT}\r\n`);
+        const two = [0, 1].map(() => new RawConnection(small.address, `${NEXT}\r\n`));
+        for (const connection of two) await connection.answers();
+        const third = new RawConnection(small.address, `${NEXT}\r\n`);
         await third.answers();
-        expect(third.heard).to.equal('');
-        expect(small.figures).to.include({ openCount: 2, refusedCount: 1 });
+        expect(third.received).to.equal('');
+        expect(small.stats).to.include({ openCount: 2, refusedCount: 1 });
         two[0]?.socket.destroy();
-        await two[0]?.isOver;
+        await two[0]?.closed;
         // The gateway hears of it a little later.
-        let again = new Line(small.address, `${NEXT}\r\n`);
+        let again = new RawConnection(small.address, `${NEXT}\r\n`);
         for (let tries = 0; tries < 100; tries += 1) {
           await again.answers();
-          if (again.heard !== '') break;
+          if (again.received !== '') break;
           await turn();
-          again = new Line(small.address, `${NEXT}\r\n`);
+          again = new RawConnection(small.address, `${NEXT}\r\n`);
         }
-        expect(again.heard).to.include('HTTP/1.1 200');
-        for (const line of [...two, again]) line.socket.destroy();
+        expect(again.received).to.include('HTTP/1.1 200');
+        for (const connection of [...two, again]) connection.socket.destroy();
       }
     });
 
     it('refuses requests beyond those in flight', async () => {
       const small = await start({ limits: { inFlightMax: 2 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 100 }, times: 2 });
-      const line = new Line(small.address, `${NEXT}\r\n`.repeat(3));
-      await line.answers(3);
-      expect(line.heard.match(/HTTP\/1\.1 \d+/g)).to.deep.equal(['HTTP/1.1 200', 'HTTP/1.1 200', 'HTTP/1.1 429']);
-      expect(line.heard).to.include('retry-after: 1').and.to.include('"retryAfterMs":100');
+      const connection = new RawConnection(small.address, `${NEXT}\r\n`.repeat(3));
+      await connection.answers(3);
+      expect(connection.received.match(/HTTP\/1\.1 \d+/g)).to.deep.equal(['HTTP/1.1 200', 'HTTP/1.1 200', 'HTTP/1.1 429']);
+      expect(connection.received).to.include('retry-after: 1').and.to.include('"retryAfterMs":100');
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
     });
 
     it('cuts a connection whose requests run too far ahead of their answers, and serves none of what came behind', async () => {
       let nowMs = 0;
-      const small = await start({ limits: { inFlightOfOneMax: 2, coolingMs: 1_000 }, clock: { ...clock, nowMs: () => nowMs } });
-      const bystander = new Line(small.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
+      const small = await start({ limits: { pipelineDepthMax: 2 }, clock: { ...clock, nowMs: () => nowMs } });
+      const bystander = new RawConnection(small.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await bystander.answers();
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 }, times: 2 });
-      const fine = new Line(small.address, `${NEXT}\r\n`.repeat(2));
+      const fine = new RawConnection(small.address, `${NEXT}\r\n`.repeat(2));
       while (memory.callCounts.next < 2) await turn();
       fine.socket.write(`${NEXT}\r\n`.repeat(500));
-      await fine.isOver;
-      expect(fine.heard).to.equal('');
+      await fine.closed;
+      expect(fine.received).to.equal('');
       expect(memory.callCounts.next).to.equal(2);
-      // Another of its address is not taken for a while; those that are there stay.
-      const again = new Line(small.address, `${NEXT}\r\n`);
+      // Each flood costs 16.5 faults, so the sixteenth blocks the address. Its existing connections stay open.
+      for (let floods = 1; floods < 16; floods += 1) await new RawConnection(small.address, FLOOD).closed;
+      const again = new RawConnection(small.address, `${NEXT}\r\n`);
       await again.answers();
-      expect(again.heard).to.equal('');
-      expect(small.figures.refusedCount).to.equal(2);
+      expect(again.received).to.equal('');
+      expect(small.stats.refusedCount).to.equal(17);
       bystander.socket.write('GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await bystander.answers(2);
+      expect(bystander.received.match(/HTTP\/1\.1 200/g)).to.have.length(2);
       bystander.socket.destroy();
-      nowMs = 1_000;
-      const later = new Line(small.address, `${NEXT}\r\n`);
+      nowMs = 13_000;
+      const later = new RawConnection(small.address, `${NEXT}\r\n`);
       await later.answers();
-      expect(later.heard).to.include('HTTP/1.1 200');
+      expect(later.received).to.include('HTTP/1.1 200');
       later.socket.destroy();
+    });
+
+    it('closes all connections of a blocked address that keeps flooding', async () => {
+      let nowMs = 0;
+      const flooded = await start({ clock: { ...clock, nowMs: () => nowMs } });
+      const connections = Array.from({ length: 30 }, () => new RawConnection(flooded.address, `${NEXT}\r\n`));
+      for (const connection of connections) await connection.answers();
+      for (const connection of connections.slice(0, 17)) {
+        connection.socket.write(FLOOD);
+        await connection.closed;
+      }
+      expect(flooded.stats.refusedCount).to.equal(30);
+      for (const connection of connections) await connection.closed;
+      nowMs = 13_000;
+    });
+
+    it('refuses the only request of a connection while too many are being processed', async () => {
+      const small = await start({ limits: { inFlightMax: 1 } });
+      memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
+      const slow = new RawConnection(small.address, `${NEXT}\r\n`);
+      while (memory.callCounts.next === 0) await turn();
+      expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(429);
+      slow.socket.destroy();
+    });
+
+    it('releases pipelined requests when their client disconnects', async () => {
+      memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 }, times: 3 });
+      const connection = new RawConnection(gateway.address, `${NEXT}content-type: application/json\r\ncontent-length: 2\r\n\r\n{}`.repeat(3));
+      while (memory.callCounts.next < 3) await turn();
+      connection.socket.destroy();
+      await expectRecovered(gateway);
     });
 
     it('refuses bodies beyond those in flight, by what they say of their length, and takes others again when those are over', async () => {
       const small = await start({ limits: { bodyBytesInFlightMax: 100 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const json = `${NEXT}content-type: application/json\r\n`;
-      const first = new Line(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
+      const first = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
       while (memory.callCounts.next === 0) await turn();
       for (const body of ['content-length: 11\r\n\r\n{"count":1}', 'transfer-encoding: chunked\r\n\r\n']) {
-        const second = new Line(small.address, `${json}${body}`);
-        await second.isOver;
-        expect(second.heard).to.include('HTTP/1.1 429');
+        const second = new RawConnection(small.address, `${json}${body}`);
+        await second.closed;
+        expect(second.received).to.include('HTTP/1.1 429');
       }
-      const without = new Line(small.address, `${NEXT}\r\n`);
+      const without = new RawConnection(small.address, `${NEXT}\r\n`);
       await without.answers();
-      expect(without.heard).to.include('HTTP/1.1 200');
+      expect(without.received).to.include('HTTP/1.1 200');
       without.socket.destroy();
       first.socket.destroy();
-      while (small.figures.openCount > 0) await turn();
-      const again = new Line(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
+      while (small.stats.openCount > 0) await turn();
+      const again = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
       await again.answers();
-      expect(again.heard).to.include('HTTP/1.1 200');
+      expect(again.received).to.include('HTTP/1.1 200');
       again.socket.destroy();
     });
 
     it('ends the call of who has gone away, whose place is free again', async () => {
       const small = await start({ limits: { inFlightMax: 1 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
-      const line = new Line(small.address, `${NEXT}\r\n`);
+      const connection = new RawConnection(small.address, `${NEXT}\r\n`);
       while (memory.callCounts.next === 0) await turn();
-      line.socket.destroy();
+      connection.socket.destroy();
       while (client.status().inFlightCount > 0) await turn();
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
       expect(events.map(({ status }) => status)).to.deep.equal([499, 200]);
     });
   });
 
-  describe('when it leaves', () => {
+  describe('when it drains', () => {
     it('says so to who asks whether it is ready, and serves on with each answer the last of its connection', async () => {
-      const kept = new Line(gateway.address, 'GET /readyz HTTP/1.1\r\nhost: localhost\r\n\r\n');
+      const kept = new RawConnection(gateway.address, 'GET /readyz HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await kept.answers();
-      expect(kept.heard).to.include('HTTP/1.1 200').and.to.include('{"ready":true}');
-      gateway.leave();
+      expect(kept.received).to.include('HTTP/1.1 200').and.to.include('{"ready":true}');
+      gateway.drain();
       const ready = await get('/readyz');
       expect([ready.status, ready.json.error?.['code']]).to.deep.equal([503, 'UNAVAILABLE']);
       const { status, headers } = await post('/v1/uids/1:next');
       expect([status, headers['connection']]).to.deep.equal([200, 'close']);
       kept.socket.write('GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
-      await kept.isOver;
-      expect(kept.heard).to.include('"seq":"1"');
+      await kept.closed;
+      expect(kept.received).to.include('"seq":"1"');
     });
 
     it('is left alone once nobody has asked for a while, at once when nobody did, and after a time whoever asks', async () => {
       const time = new VirtualClock();
-      const asked = await start({ clock: time, limits: { quietMs: 100, leaveMaxMs: 500 } });
-      asked.leave();
+      const asked = await start({ clock: time, limits: { quietMs: 100, quietWaitMaxMs: 500 } });
+      asked.drain();
       await asked.untilQuiet();
       let isQuiet = false;
       const wait = (): void => void asked.untilQuiet().then(() => (isQuiet = true));
@@ -490,17 +583,17 @@ describe('HttpGateway', () => {
   describe('when it stops', () => {
     it('answers the requests under way, as the last of their connections, and takes no other', async () => {
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 50 } });
-      const underWay = new Line(gateway.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
+      const underWay = new RawConnection(gateway.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
       while (memory.callCounts.next === 0) await turn();
-      const idle = new Line(gateway.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
+      const idle = new RawConnection(gateway.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await idle.answers();
       const stopped = gateway.stop();
       await underWay.answers();
-      expect(underWay.heard)
+      expect(underWay.received)
         .to.include('HTTP/1.1 200')
         .and.to.match(/connection: close/i);
-      await underWay.isOver;
-      await idle.isOver;
+      await underWay.closed;
+      await idle.closed;
       await stopped;
       others.splice(0);
       const error = await get('/v1/uids/1').catch((reason: unknown) => reason);
@@ -510,17 +603,17 @@ describe('HttpGateway', () => {
     it('cuts what takes too long', async () => {
       const impatient = await start({ limits: { drainMs: 10 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
-      const line = new Line(impatient.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
+      const connection = new RawConnection(impatient.address, 'POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\n\r\n');
       while (memory.callCounts.next === 0) await turn();
       others.pop();
       await impatient.stop();
-      await line.isOver;
-      expect(line.heard).to.equal('');
+      await connection.closed;
+      expect(connection.received).to.equal('');
     });
   });
 });
 
-function next(body: Question['body'], headers?: Question['headers']): Question {
+function next(body: TestRequest['body'], headers?: TestRequest['headers']): TestRequest {
   return { method: 'POST', path: '/v1/uids/1:next', ...(body === undefined ? {} : { body }), ...(headers === undefined ? {} : { headers }) };
 }
 

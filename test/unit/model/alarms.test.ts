@@ -1,9 +1,9 @@
 import { expect } from 'chai';
-import { AlarmBoard, parseAlarmKind } from '../../../src/model/alarms.js';
+import { ActiveAlarms, parseAlarmKind } from '../../../src/model/alarms.js';
 
 describe('alarms', () => {
   it('are at most one of each kind: since when it is so, and what happened last', () => {
-    const board = new AlarmBoard();
+    const board = new ActiveAlarms();
     board.raise('ORDER', 'x', 1);
     board.raise('CORRUPT', 'one', 5);
     board.raise('CORRUPT', 'two', 9);
@@ -14,7 +14,7 @@ describe('alarms', () => {
   });
 
   it('are gone when they are disarmed, one or all, until they happen again', () => {
-    const board = new AlarmBoard();
+    const board = new ActiveAlarms();
     board.raise('NOSPACE', 'full', 1);
     board.raise('CLOCK_JUMP', 'hop', 2);
     expect(board.disarm('NOSPACE').map(({ kind }) => kind)).to.deep.equal(['NOSPACE']);

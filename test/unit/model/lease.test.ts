@@ -9,10 +9,10 @@ import {
   DEFAULT_RENEW_EVERY_MS,
   defaultLeaseMsOf,
   Lease,
-  leaseMsForFiles,
+  leaseMsForValidation,
   LeaseWait,
   longestMs,
-  renewalPaceOf,
+  renewalTimingOf,
   shortestMs,
   waitMsOf,
 } from '../../../src/model/lease.js';
@@ -104,7 +104,7 @@ describe('LeaseWait', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
     clock.advance(3_000);
-    wait.heard(clock.now());
+    wait.recordRenewal(clock.now());
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(3_161);
   });
 
@@ -113,7 +113,7 @@ describe('LeaseWait', () => {
     const wait = new LeaseWait(clock.now());
     clock.jumpWall(-3_600_000);
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(3_161);
-    wait.heard(clock.now());
+    wait.recordRenewal(clock.now());
     clock.advance(3_161);
     clock.jumpWall(-2_000);
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(2_000);
@@ -154,10 +154,10 @@ describe('lease terms', () => {
 
   it('take files that were made for the default lease of 3 s, where the lease is the default one of today', () => {
     for (const leaseMs of [2_600, 3_000]) {
-      checkElection({ leaseMs: leaseMsForFiles(leaseMs), electionMaxMs: 1_499 });
-      checkRenewal({ leaseMs: leaseMsForFiles(leaseMs), renewEveryMs: 750 });
+      checkElection({ leaseMs: leaseMsForValidation(leaseMs), electionMaxMs: 1_499 });
+      checkRenewal({ leaseMs: leaseMsForValidation(leaseMs), renewEveryMs: 750 });
     }
-    expect([leaseMsForFiles(2_599), leaseMsForFiles(5_000)]).to.deep.equal([2_599, 5_000]);
+    expect([leaseMsForValidation(2_599), leaseMsForValidation(5_000)]).to.deep.equal([2_599, 5_000]);
   });
 
   it('have defaults that keep their own rules', () => {
@@ -167,7 +167,7 @@ describe('lease terms', () => {
   });
 
   it('have defaults by which an election never costs a lease: two rounds after the last answered renewal, and time to find the leader', () => {
-    const { everyMs, attemptMs, retryAfterMs } = renewalPaceOf({ ...DEFAULT_LEASE_TERMS, renewEveryMs: DEFAULT_RENEW_EVERY_MS });
+    const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({ ...DEFAULT_LEASE_TERMS, renewEveryMs: DEFAULT_RENEW_EVERY_MS });
     // The leader dies with the next renewal on its way; the attempts go on all the while, so that one more is needed at the end.
     const worstMs = everyMs + 2 * 2 * DEFAULT_ELECTION_MIN_MS + attemptMs + retryAfterMs;
     expect(worstMs).to.equal(2_550);
@@ -177,7 +177,7 @@ describe('lease terms', () => {
   it('leave room for four lost renewals in a row, whatever the lease and the pace', () => {
     for (const leaseMs of [50, 99, 400, 1_000, 3_000, 10_000, 600_000]) {
       for (const renewEveryMs of [10, 100, 500, 60_000]) {
-        const { everyMs, attemptMs, retryAfterMs } = renewalPaceOf({ leaseMs, renewEveryMs });
+        const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({ leaseMs, renewEveryMs });
         checkRenewal({ leaseMs, renewEveryMs: everyMs });
         expect(everyMs + 4 * (attemptMs + retryAfterMs), `${leaseMs} ${renewEveryMs}`).to.be.below(leaseMs);
       }

@@ -10,7 +10,7 @@ describe('model/policy', () => {
   const rows: readonly (readonly [string, object, string])[] = [
     ['a placement that nobody knows', { placement: 'random' }, "'random'"],
     ['primary-standby without a standby', { placement: 'primary-standby' }, 'at least one'],
-    ['a standby with another placement', { standbys: ['a'] }, 'only with it'],
+    ['a standby with another placement', { standbys: ['a'] }, 'other placements allow none'],
     ['a standby that is no name', { placement: 'primary-standby', standbys: ['a b'] }, "'a b'"],
     ['no move at a time', { movesInFlightMax: 0 }, 'got 0'],
     ['a share above 100', { silentShareMaxPercent: 101 }, 'got 101'],

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { AllocId, Epoch } from '../../../src/model/ids.js';
 import { diffTables, patchTable, TableHistory } from '../../../src/model/routing-delta.js';
-import type { RoutingTable, SectionRun } from '../../../src/model/routing.js';
+import type { RoutingTable, SectionRange } from '../../../src/model/routing.js';
 import { deltaFromWire, deltaToWire } from '../../../src/rpc/codec/model.js';
 import { RoutingDelta } from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import { SeededRandom } from '../seeded-random.js';
@@ -10,7 +10,7 @@ const SECTIONS = 40;
 
 function tableOf(random: SeededRandom, value: number): RoutingTable {
   const ids = ['a', 'b', 'c', 'd', 'e', 'f'].filter(() => random.chance(0.7));
-  const runs: SectionRun[] = [];
+  const runs: SectionRange[] = [];
   for (let left = SECTIONS; left > 0; ) {
     const sectionCount = Math.min(left, 1 + random.below(7));
     const alloc = ids.length === 0 || random.chance(0.2) ? undefined : random.below(ids.length);

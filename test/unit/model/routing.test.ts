@@ -1,20 +1,20 @@
 import { expect } from 'chai';
 import { InvariantError } from '../../../src/base/assert.js';
 import { parseAllocId, toEpoch, toSectionId } from '../../../src/model/ids.js';
-import { RoutingIndex, type RoutingTable, type SectionRun } from '../../../src/model/routing.js';
+import { RoutingIndex, type RoutingTable, type SectionRange } from '../../../src/model/routing.js';
 import { SeededRandom } from '../seeded-random.js';
 
 describe('RoutingIndex', () => {
-  it('finds the owner and the epoch of every section, at each edge of each run', () => {
+  it('finds the owner and the epoch of every section, at each edge of each range', () => {
     const index = new RoutingIndex(tableOf([run(3, 0, 7), run(1, undefined, 2), run(6, 1, 1)]));
     const owners = Array.from({ length: 10 }, (_, section) => index.ownerOf(toSectionId(section)));
     expect(owners.map(({ alloc, epoch }) => `${alloc?.id ?? '-'}${epoch}`).join(' ')).to.equal('a07 a07 a07 -2 a11 a11 a11 a11 a11 a11');
   });
 
-  it('agrees with a walk over the runs for random tables', () => {
+  it('agrees with a walk over the ranges for random tables', () => {
     const random = new SeededRandom(4);
     for (let turn = 0; turn < 200; turn++) {
-      const runs: SectionRun[] = [];
+      const runs: SectionRange[] = [];
       const walked: number[] = [];
       for (let at = 0; at < 1 + random.below(20); at++) {
         const next = run(1 + random.below(5), 0, at);
@@ -32,11 +32,11 @@ describe('RoutingIndex', () => {
   });
 });
 
-function run(sectionCount: number, alloc: number | undefined, epoch: number): SectionRun {
+function run(sectionCount: number, alloc: number | undefined, epoch: number): SectionRange {
   return { sectionCount, alloc, epoch: toEpoch(epoch) };
 }
 
-function tableOf(runs: readonly SectionRun[]): RoutingTable {
+function tableOf(runs: readonly SectionRange[]): RoutingTable {
   const sectionCount = runs.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
   return {
     version: { generation: 1, value: 1 },

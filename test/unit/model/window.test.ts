@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { appendRun } from '../../../src/model/window.js';
+import { appendRange } from '../../../src/model/window.js';
 
-describe('appendRun', () => {
+describe('appendRange', () => {
   type Run = { readonly firstSection: number; readonly sectionCount: number; readonly owner: string };
   const lay = (...runs: readonly Run[]): Run[] => {
     const laid: Run[] = [];
-    for (const run of runs) appendRun(laid, run, (one, other) => one.owner === other.owner);
+    for (const run of runs) appendRange(laid, run, (one, other) => one.owner === other.owner);
     return laid;
   };
 

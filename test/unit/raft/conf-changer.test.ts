@@ -2,10 +2,10 @@ import { expect } from 'chai';
 import fc from 'fast-check';
 import {
   applySimple,
-  changed,
+  applyChange,
   type Changed,
   enterJoint,
-  isPossible,
+  isValidConf,
   leaveJoint,
   type Tracked,
   trackedFrom,
@@ -68,7 +68,7 @@ describe('conf-changer', () => {
   ];
   for (const { why, from, steps, transition, to } of rows) {
     it(`${why}: '${textOfConf(membersOf(from))}' with '${steps}' becomes '${to}'`, () => {
-      expect(resultOf(changed(trackedOf(from), changeOf(steps, transition), MADE))).to.equal(to);
+      expect(resultOf(applyChange(trackedOf(from), changeOf(steps, transition), MADE))).to.equal(to);
     });
   }
 
@@ -80,7 +80,7 @@ describe('conf-changer', () => {
 
   describe('the progress', () => {
     it('of a new member begins at the end of the log, as heard: the next quorum check cannot count it as silent', () => {
-      const progress = tracked(changed(trackedOf({ voters: [1] }), changeOf('l2'), MADE)).progress.get(2)!;
+      const progress = tracked(applyChange(trackedOf({ voters: [1] }), changeOf('l2'), MADE)).progress.get(2)!;
       const { match, next, state, isActive, isLearner } = progress;
       expect({ match, next, state, isActive, isLearner }).to.deep.equal({ match: 0, next: 10, state: 'probe', isActive: true, isLearner: true });
     });
@@ -88,22 +88,22 @@ describe('conf-changer', () => {
     it('of who stays is kept through promotion, demotion and joint', () => {
       const before = trackedOf({ voters: [1, 2] });
       before.progress.get(2)!.match = 7;
-      const joint = tracked(changed(before, changeOf('l2 v3'), MADE));
+      const joint = tracked(applyChange(before, changeOf('l2 v3'), MADE));
       expect([joint.progress.get(2)!.match, joint.progress.get(2)!.isLearner]).to.deep.equal([7, false]);
       const left = tracked(leaveJoint(joint));
       expect([left.progress.get(2)!.match, left.progress.get(2)!.isLearner]).to.deep.equal([7, true]);
-      const promoted = tracked(changed(left, changeOf('v2'), MADE));
+      const promoted = tracked(applyChange(left, changeOf('v2'), MADE));
       expect([promoted.progress.get(2)!.match, promoted.progress.get(2)!.isLearner]).to.deep.equal([7, false]);
     });
 
     it('of who is removed stays while it still votes, and goes when joint is left', () => {
-      const joint = tracked(changed(trackedOf({ voters: [1, 2] }), changeOf('r2 v3'), MADE));
+      const joint = tracked(applyChange(trackedOf({ voters: [1, 2] }), changeOf('r2 v3'), MADE));
       expect([...joint.progress.keys()]).to.deep.equal([1, 2, 3]);
       expect([...tracked(leaveJoint(joint)).progress.keys()]).to.deep.equal([1, 3]);
     });
 
     it('is in id order, in which messages are sent', () => {
-      expect([...tracked(changed(trackedOf({ voters: [3, 9] }), changeOf('v5'), MADE)).progress.keys()]).to.deep.equal([3, 5, 9]);
+      expect([...tracked(applyChange(trackedOf({ voters: [3, 9] }), changeOf('v5'), MADE)).progress.keys()]).to.deep.equal([3, 5, 9]);
     });
 
     it('is not touched by a change that is refused half-way', () => {
@@ -122,11 +122,11 @@ describe('conf-changer', () => {
       ['one to become a learner outside of joint', { voters: [1], learnersNext: [1] }],
       ['auto leave outside of joint', { voters: [1], autoLeave: true }],
     ];
-    for (const [why, conf] of impossible) it(`not with ${why}`, () => expect(isPossible(membersOf(conf))).to.equal(false));
+    for (const [why, conf] of impossible) it(`not with ${why}`, () => expect(isValidConf(membersOf(conf))).to.equal(false));
 
     it('not with ids that are out of order, repeated, 0 or no whole numbers', () => {
       for (const voters of [[2, 1], [1, 1], [0], [-1], [1.5], [2 ** 53]])
-        expect(isPossible({ ...membersOf({}), voters }), voters.join()).to.equal(false);
+        expect(isValidConf({ ...membersOf({}), voters }), voters.join()).to.equal(false);
     });
 
     it('all to which a change can lead', () => {
@@ -134,10 +134,10 @@ describe('conf-changer', () => {
         fc.property(anyHistory(), (steps) => {
           let now = trackedOf({ voters: [1] });
           for (const { text, transition } of steps) {
-            const next = changed(now, changeOf(text, transition), MADE);
+            const next = applyChange(now, changeOf(text, transition), MADE);
             if (!('refused' in next)) now = next;
             const { voters, votersOutgoing, learners } = now.conf;
-            expect(isPossible(now.conf) && voters.length > 0).to.equal(true);
+            expect(isValidConf(now.conf) && voters.length > 0).to.equal(true);
             expect([...now.progress.keys()]).to.deep.equal(
               [...new Set([...voters, ...votersOutgoing, ...learners])].sort((one, other) => one - other),
             );

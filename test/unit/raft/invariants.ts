@@ -1,5 +1,5 @@
 import { assert } from '../../../src/base/assert.js';
-import type { RaftCore } from '../../../src/raft/core.js';
+import type { RaftState } from '../../../src/raft/state.js';
 import type { Index, NodeId, Term } from '../../../src/raft/types.js';
 
 /** What can be seen of a node from outside, at one moment. */
@@ -12,7 +12,7 @@ export interface RaftView {
   readonly appliedIndex: Index;
 }
 
-export function viewOf(core: RaftCore): RaftView {
+export function viewOf(core: RaftState): RaftView {
   const { term, votedFor, leaderId, log } = core;
   return { term, votedFor, leaderId, lastIndex: log.lastIndex, commitIndex: log.commitIndex, appliedIndex: log.appliedIndex };
 }

@@ -61,7 +61,7 @@ describe('joint consensus (Raft 6)', () => {
     });
   });
 
-  it('an outgoing voter still campaigns, and its own vote counts in its half (raft.md hazard 25)', () => {
+  it('an outgoing voter still campaigns, and its own vote counts in its half (Raft hazard 25)', () => {
     const node = candidate({ ...JOINT, id: 2 });
     expect([node.core.role, node.disk.hardState.votedFor]).to.deep.equal(['candidate', 2]);
     for (const from of [3, 4, 5]) node.hear({ from, term: 1, type: 'voteReply', granted: true });
@@ -113,7 +113,7 @@ describe('joint consensus (Raft 6)', () => {
       });
     }
 
-    it('is not left before the change that entered it is committed (raft.md hazard 23)', () => {
+    it('is not left before the change that entered it is committed (Raft hazard 23)', () => {
       const leader = settled();
       leader.change('v4 r3');
       acknowledge(leader, { from: 2 });
@@ -123,7 +123,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(leader.members).to.equal('1 2 4&1 2 3 *');
     });
 
-    it('is left by the next leader when the one that entered it is gone (raft.md hazard 24)', () => {
+    it('is left by the next leader when the one that entered it is gone (Raft hazard 24)', () => {
       const cluster = new Cluster({ size: 3 });
       const first = cluster.elect(1);
       first.change('l3', 'implicit');

@@ -273,7 +273,7 @@ describe('RaftLog', () => {
   describe('after what was compacted away (start at index 3, term 2)', () => {
     const START = { index: 3, term: 2 };
 
-    it('knows the term of the last compacted entry, and of nothing before it: missing is not zero (raft.md hazard 16)', () => {
+    it('knows the term of the last compacted entry, and of nothing before it: missing is not zero (Raft hazard 16)', () => {
       const { log } = logOf([2, 3], [3], { start: START });
       expect([log.firstIndex, log.lastIndex]).to.deep.equal([4, 6]);
       expect([0, 1, 2, 3, 4, 5, 6, 7].map((index) => log.termAt(index))).to.deep.equal([undefined, undefined, undefined, 2, 2, 3, 3, undefined]);
@@ -302,7 +302,7 @@ describe('RaftLog', () => {
       const { log } = logOf([2, 2], [], { start: START });
       log.begin({ commitIndex: 1, appliedIndex: 3 });
       expect([log.commitIndex, log.appliedIndex]).to.deep.equal([3, 3]);
-      expect(() => log.begin({ commitIndex: 4, appliedIndex: 2 })).to.throw('what was compacted away had been applied');
+      expect(() => log.begin({ commitIndex: 4, appliedIndex: 2 })).to.throw('compacted entries are applied');
     });
 
     it('shows a compaction as soon as the disk does', () => {

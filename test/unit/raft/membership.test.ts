@@ -35,7 +35,7 @@ describe('a membership change', () => {
       expect(lastOf(leader)).to.deep.equal(REFUSED);
     });
 
-    it('before all that a leader found in its log is applied: a change may be in it (raft.md hazard 22)', () => {
+    it('before all that a leader found in its log is applied: a change may be in it (Raft hazard 22)', () => {
       const leader = leading({ terms: [1] });
       leader.change('v4');
       expect(lastOf(leader)).to.deep.equal(REFUSED);
@@ -150,7 +150,7 @@ describe('a membership change', () => {
     expect(leader.stepped).to.equal('unknownPeer');
   });
 
-  describe('the guard of a campaign (raft.md hazard 26)', () => {
+  describe('the guard of a campaign (Raft hazard 26)', () => {
     const change: Entry = { index: 2, term: 1, type: 'confChange', data: encodeConfChange(changeOf('v4')) };
 
     /** Its log ends with a change that is committed; the state machine is at entry 1. */
@@ -235,7 +235,7 @@ describe('a membership change', () => {
     });
   });
 
-  it('a removed node that does not know it disturbs nobody (raft.md hazard 9)', () => {
+  it('a removed node that does not know it disturbs nobody (Raft hazard 9)', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     cluster.isolate(3);
@@ -257,6 +257,6 @@ describe('a membership change', () => {
   });
 
   it('of members that nobody voted for cannot be begun from: an impossible configuration on disk stops the process', () => {
-    expect(() => new TestNode({ confState: membersOf({ voters: [1, 2], learners: [2] }) })).to.throw('possible configuration');
+    expect(() => new TestNode({ confState: membersOf({ voters: [1, 2], learners: [2] }) })).to.throw('valid configuration');
   });
 });

@@ -75,7 +75,7 @@ export class MemoryStorage implements RaftStorage {
   }
 
   entries(from: Index, to: Index, maxBytes: number): readonly Entry[] {
-    assert(from >= this.firstIndex, 'what was compacted away is not read');
+    assert(from >= this.firstIndex, 'compacted entries are not read');
     const found: Entry[] = [];
     let leftBytes = maxBytes;
     for (const entry of this.#log.slice(from - this.firstIndex, to - this.firstIndex + 1)) {
@@ -114,7 +114,7 @@ export class MemoryStorage implements RaftStorage {
   /** Everything becomes what the snapshot says. */
   replace(batch: InstallBatch): void {
     const { index, term, confState, hardState, state } = batch;
-    assert(hardState.commitIndex >= index, 'what a snapshot holds is committed');
+    assert(hardState.commitIndex >= index, 'a snapshot contains only committed entries');
     this.#start = { index, term };
     this.#log = [];
     this.appliedIndex = index;

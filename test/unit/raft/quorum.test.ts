@@ -143,7 +143,7 @@ describe('quorum', () => {
       );
     });
 
-    it('does not care in which order the voters are (raft.md hazard 21)', () => {
+    it('does not care in which order the voters are (Raft hazard 21)', () => {
       fc.assert(
         fc.property(half, indexes, (ids, known) => {
           const backwards = [...ids].reverse();

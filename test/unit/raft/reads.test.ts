@@ -215,7 +215,7 @@ describe('the reads that wait', () => {
     }
   });
 
-  it('leave nothing behind when they are answered (raft.md hazard 48)', () => {
+  it('leave nothing behind when they are answered (Raft hazard 48)', () => {
     const leader = settled();
     for (let round = 1; round <= 100; round += 1) {
       leader.readIndex(round);
@@ -240,7 +240,7 @@ describe('lease reads (off unless asked for)', () => {
     expect(leader.reads).to.deep.equal([{ context: 7, index: 2 }]);
   });
 
-  it('need a round once somebody was told to campaign in spite of the leader, for the rest of the term (raft.md hazard 44)', () => {
+  it('need a round once somebody was told to campaign in spite of the leader, for the rest of the term (Raft hazard 44)', () => {
     const leader = settled({ readOnly: 'lease' });
     leader.do((core) => core.transferLeader(2));
     leader.readIndex(1);

@@ -1,6 +1,7 @@
 import { assert } from '../../../src/base/assert.js';
-import type { AppendWork, RaftCore } from '../../../src/raft/core.js';
+import type { AppendWork } from '../../../src/raft/core.js';
 import { jointIds, jointVoteResult, type JointVoters } from '../../../src/raft/quorum.js';
+import type { RaftState } from '../../../src/raft/state.js';
 import type { Entry, Index, NodeId, Term } from '../../../src/raft/types.js';
 import { textOf } from './memory-storage.js';
 import { type TestNode, textOfConf } from './test-node.js';
@@ -56,7 +57,7 @@ export class SafetyChecker {
   }
 
   /** A leader may just have committed something, with the voters that count at this very moment. */
-  counted({ id, log, term, voters }: Pick<RaftCore, 'id' | 'log' | 'term' | 'voters'>): void {
+  counted({ id, log, term, voters }: Pick<RaftState, 'id' | 'log' | 'term' | 'voters'>): void {
     for (let index = this.committedIndex + 1; index <= log.commitIndex; index += 1) {
       const entry = log.entries(index, index, 0)[0];
       assert(entry !== undefined, `node ${id} committed ${index} and does not have it`);

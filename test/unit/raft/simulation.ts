@@ -1,6 +1,6 @@
 import { assert } from '../../../src/base/assert.js';
-import type { RaftCore } from '../../../src/raft/core.js';
 import type { Message } from '../../../src/raft/message.js';
+import type { RaftState } from '../../../src/raft/state.js';
 import type { NodeId } from '../../../src/raft/types.js';
 import { jointVoteResult } from '../../../src/raft/quorum.js';
 import { SeededRandom } from '../seeded-random.js';
@@ -308,7 +308,7 @@ export class Simulation {
   }
 
   /** At the very moment: in the same step the members may change. */
-  #traced(name: string, core: RaftCore): void {
+  #traced(name: string, core: RaftState): void {
     if (name === 'Commit') this.checker.counted(core);
   }
 }

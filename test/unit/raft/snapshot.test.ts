@@ -155,7 +155,7 @@ describe('snapshots (Raft 7)', () => {
       expect([node.core.log.appliedIndex, node.disk.firstIndex, node.disk.confState]).to.deep.equal([11, 12, confState]);
     });
 
-    it('moves log, state, members, applied index and hard state in one write (raft.md hazards 30, 31)', () => {
+    it('moves log, state, members, applied index and hard state in one write (Raft hazards 30, 31)', () => {
       const node = following({ terms: [1, 1, 1] });
       node.hear(install(11));
       const [batch] = node.disk.installs;

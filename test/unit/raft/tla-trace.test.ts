@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import type { TraceEvent } from '../../../src/raft/options.js';
+import type { TraceEvent } from '../../../src/raft/state.js';
 import { Cluster } from './cluster.js';
 import { acknowledge, leading, membersOf, settled, snapshotAt, TestNode, type TestNodeOptions } from './test-node.js';
 import { type TlaLine, tlaLineOf } from './tla-trace.js';

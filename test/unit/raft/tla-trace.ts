@@ -1,8 +1,7 @@
 import { unreachable } from '../../../src/base/assert.js';
 import type { ConfChangeStep } from '../../../src/raft/conf-change.js';
-import type { RaftCore } from '../../../src/raft/core.js';
 import type { Message } from '../../../src/raft/message.js';
-import type { TraceEvent } from '../../../src/raft/options.js';
+import type { RaftState, TraceEvent } from '../../../src/raft/state.js';
 import type { Index, Role, Term } from '../../../src/raft/types.js';
 
 /** One line of a trace that etcd's TLA+ trace checker reads, as JSON. Node ids are strings. */
@@ -40,7 +39,7 @@ interface TlaMessage {
  * What that checker is to know of `event`; undefined when it knows no such thing (pre-votes, reads, transfers). Its model
  * has no pre-votes, leases and repeated messages: turn `preVote` and `checkQuorum` off for a trace.
  */
-export function tlaLineOf(event: TraceEvent, core: RaftCore): TlaLine | undefined {
+export function tlaLineOf(event: TraceEvent, core: RaftState): TlaLine | undefined {
   switch (event.name) {
     case 'Send':
     case 'Receive':
@@ -75,7 +74,7 @@ const ACTIONS = { addVoter: 'AddNewServer', addLearner: 'AddLearner', remove: 'R
 
 type Details = Partial<Pick<TlaLine['event'], 'msg' | 'prop'>>;
 
-function lineOf(name: string, { id, term, votedFor, role, log, voters }: RaftCore, details: Details = {}): TlaLine {
+function lineOf(name: string, { id, term, votedFor, role, log, voters }: RaftState, details: Details = {}): TlaLine {
   const [incoming, outgoing] = voters;
   return {
     tag: 'trace',
@@ -91,7 +90,7 @@ function lineOf(name: string, { id, term, votedFor, role, log, voters }: RaftCor
   };
 }
 
-function messageLine(direction: 'Send' | 'Receive', message: Message, core: RaftCore): TlaLine | undefined {
+function messageLine(direction: 'Send' | 'Receive', message: Message, core: RaftState): TlaLine | undefined {
   const told = toldBy(message);
   if (told === undefined) return undefined;
   const [what, msg] = told;

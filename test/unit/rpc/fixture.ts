@@ -2,8 +2,8 @@ import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcServer, Handlers } from '../../../src/rpc/server/server.js';
-import type { CallContext } from '../../../src/rpc/server/service.js';
+import { GrpcServer } from '../../../src/rpc/server/server.js';
+import { type CallContext, Handlers } from '../../../src/rpc/server/service.js';
 
 export type Answer = (request: GetRouteRequest, context: CallContext) => GetRouteResponse | Promise<GetRouteResponse>;
 
@@ -19,7 +19,7 @@ export function startServer(answer: Answer, options: { address?: string; onBug?:
 }
 
 /** A door that a test can wall up: the first `swallowed` connections are accepted and never answered, later ones reach `target`. */
-export class Door {
+export class FaultyProxy {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   acceptedCount = 0;
@@ -32,24 +32,24 @@ export class Door {
     this.#server = server;
   }
 
-  static async open({ swallowed, target }: { swallowed: number; target?: string }): Promise<Door> {
+  static async open({ swallowed, target }: { swallowed: number; target?: string }): Promise<FaultyProxy> {
     const server = createServer();
-    const door = new Door(server);
-    door.target = target;
+    const proxy = new FaultyProxy(server);
+    proxy.target = target;
     server.on('connection', (socket) => {
-      door.#keep(socket);
-      if (++door.acceptedCount <= swallowed || door.isWalled || door.target === undefined) {
+      proxy.#keep(socket);
+      if (++proxy.acceptedCount <= swallowed || proxy.isWalled || proxy.target === undefined) {
         // Read all the same, or nobody would hear that the other side has closed it.
         socket.resume();
         return;
       }
-      const [host = '', port] = door.target.split(':');
+      const [host = '', port] = proxy.target.split(':');
       const inner = connect(Number(port), host);
-      door.#keep(inner);
+      proxy.#keep(inner);
       socket.pipe(inner).pipe(socket);
     });
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-    return door;
+    return proxy;
   }
 
   get address(): string {

@@ -4,16 +4,17 @@ import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { type Meant, type OwnName, requireMeant, setMeant } from '../../../src/rpc/misdirected.js';
-import { GrpcServer, Handlers } from '../../../src/rpc/server/server.js';
+import { type CallTarget, type OwnName, requireTarget, setTarget } from '../../../src/rpc/misdirected.js';
+import { GrpcServer } from '../../../src/rpc/server/server.js';
+import { Handlers } from '../../../src/rpc/server/service.js';
 
 const OWN = 'a'.repeat(32);
 const FORMER = 'b'.repeat(32);
 const OTHER = 'c'.repeat(32);
 const SELF: OwnName = { clusterId: OWN, formerClusterIds: [FORMER], node: 'alloc-1' };
 
-describe('a call that is meant for somebody', () => {
-  const rows: readonly (readonly [string, Meant, Partial<OwnName>, string | undefined])[] = [
+describe('a call that names its target', () => {
+  const rows: readonly (readonly [string, CallTarget, Partial<OwnName>, string | undefined])[] = [
     ['names nobody, as 0.1.0 and curl do', {}, {}, undefined],
     ['names this cluster and this node', { cluster: OWN, node: 'alloc-1' }, {}, undefined],
     ['names a cluster that this one was restored from', { cluster: FORMER }, {}, undefined],
@@ -24,8 +25,8 @@ describe('a call that is meant for somebody', () => {
   for (const [what, meant, self, outcome] of rows) {
     it(`is ${outcome === undefined ? 'served' : `refused as misdirected (${outcome})`} when it ${what}`, () => {
       const metadata = new Metadata();
-      setMeant(metadata, meant);
-      const error = caught(() => requireMeant(metadata, { ...SELF, ...self }));
+      setTarget(metadata, meant);
+      const error = caught(() => requireTarget(metadata, { ...SELF, ...self }));
       expect(error?.misdirected).to.equal(outcome);
       if (outcome !== undefined) expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
     });
@@ -42,7 +43,7 @@ describe('a call that is meant for somebody', () => {
     };
     const services = [{ definition: RouteServiceService, implementation: { getRoute: watched } }];
     const server = await GrpcServer.start({ address: '127.0.0.1:0', services, clock: systemClock });
-    const channel = new GrpcChannel({ address: server.address, clock: systemClock, meant: () => ({ cluster: OWN, node: 'alloc-1' }) });
+    const channel = new GrpcChannel({ address: server.address, clock: systemClock, target: () => ({ cluster: OWN, node: 'alloc-1' }) });
     try {
       const call = () => channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
       const error = await call().catch((thrown: unknown) => thrown);

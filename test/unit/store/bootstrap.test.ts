@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
-import { Founding, type FoundingOptions } from '../../../src/store/bootstrap.js';
+import { Bootstrapper, type BootstrapperOptions } from '../../../src/store/bootstrap.js';
 import type { StoreEvent } from '../../../src/store/events.js';
 import type { Command } from '../../../src/store/state/command.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -11,7 +11,7 @@ const uuidOf = (id: number): string => String(id).repeat(32);
 const memberOf = (id: number) => ({ id, name: `s${id}`, peerAddress: `s${id}:7200`, address: `s${id}:7100` });
 const MEMBERS = [1, 2, 3].map(memberOf);
 
-describe('founding', () => {
+describe('bootstrapper', () => {
   let store: TestReplica;
   let heard: Set<number>;
   let proposed: Command[];
@@ -26,15 +26,15 @@ describe('founding', () => {
     told = [];
   });
 
-  function founding(change: Partial<FoundingOptions> = {}): Founding {
-    return new Founding({
+  function bootstrapper(change: Partial<BootstrapperOptions> = {}): Bootstrapper {
+    return new Bootstrapper({
       identity: { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: uuidOf(1) },
       members: MEMBERS,
       bootstrap: { geometry: GEOMETRY, lease: INIT.lease, raiseBy: INIT.raiseBy },
       electionMaxMs: 1_000,
       clock: new VirtualClock(),
       state: () => store.state,
-      heardOf: (id) => (id === 1 || heard.has(id) ? { ...memberOf(id), nodeUuid: uuidOf(id) } : undefined),
+      identityOf: (id) => (id === 1 || heard.has(id) ? { ...memberOf(id), nodeUuid: uuidOf(id) } : undefined),
       knownLevelOf: () => 1,
       confState: () => ({ ...EMPTY_CONF_STATE, voters: [1, 2, 3] }),
       propose: async (command) => {
@@ -49,20 +49,20 @@ describe('founding', () => {
 
   it('begins at the newest level that every founder knows', async () => {
     heard.add(2).add(3);
-    founding({ knownLevelOf: (id) => (id === 3 ? 0 : 1) }).tend();
+    bootstrapper({ knownLevelOf: (id) => (id === 3 ? 0 : 1) }).reconcile();
     await Promise.resolve();
     expect(store.state.level).to.equal(0);
   });
 
   it('founds nothing while a member was never heard: a wiped directory and one that never ran are no cluster', async () => {
-    const members = founding();
-    members.tend();
+    const members = bootstrapper();
+    members.reconcile();
     heard.add(2);
-    members.tend();
+    members.reconcile();
     expect(proposed).to.deep.equal([]);
     heard.add(3);
-    members.tend();
-    members.tend();
+    members.reconcile();
+    members.reconcile();
     await Promise.resolve();
     expect(proposed.map(({ type }) => type)).to.deep.equal(['init']);
     expect(store.state.members.map(({ id, nodeUuid }) => [id, nodeUuid])).to.deep.equal([1, 2, 3].map((id) => [id, uuidOf(id)]));
@@ -71,12 +71,12 @@ describe('founding', () => {
   it('tries again after a proposal that failed, and ends the process for a bug', async () => {
     heard = new Set([2, 3]);
     let failure: unknown = new SeqError('UNAVAILABLE', 'lost its leadership');
-    const members = founding({ propose: () => Promise.reject(failure) });
-    members.tend();
+    const members = bootstrapper({ propose: () => Promise.reject(failure) });
+    members.reconcile();
     await Promise.resolve();
     expect(fatal).to.deep.equal([]);
     failure = new TypeError('a bug');
-    members.tend();
+    members.reconcile();
     await new Promise((resolve) => setImmediate(resolve));
     expect(fatal.map(String)).to.deep.equal(['TypeError: a bug']);
   });
@@ -85,16 +85,16 @@ describe('founding', () => {
     store.run({ ...INIT, members: MEMBERS.map((member) => ({ ...member, nodeUuid: uuidOf(member.id) })) });
     const moved = { ...memberOf(2), address: 'new:7100', nodeUuid: uuidOf(2) };
     const wiped = { ...memberOf(3), address: 'other:7100', nodeUuid: uuidOf(7) };
-    const members = founding({ heardOf: (id) => (id === 2 ? moved : id === 3 ? wiped : undefined) });
-    members.tend();
+    const members = bootstrapper({ identityOf: (id) => (id === 2 ? moved : id === 3 ? wiped : undefined) });
+    members.reconcile();
     await Promise.resolve();
-    members.tend();
+    members.reconcile();
     expect(proposed).to.deep.equal([{ type: 'member', ...moved }]);
     expect(fatal).to.deep.equal([]);
   });
 
   const founded = { ...INIT, members: MEMBERS.map((member) => ({ ...member, nodeUuid: uuidOf(member.id) })) };
-  const rows: readonly (readonly [string, Partial<FoundingOptions>, string])[] = [
+  const rows: readonly (readonly [string, Partial<BootstrapperOptions>, string])[] = [
     [
       'a data directory that is not the one the cluster knows',
       { identity: { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: uuidOf(9) } },
@@ -112,32 +112,35 @@ describe('founding', () => {
   for (const [name, change, why] of rows) {
     it(`ends the process for ${name}`, () => {
       store.run(founded);
-      founding(change).check();
+      bootstrapper(change).check();
       expect(fatal.map(String).join()).to.contain(why);
     });
   }
 
   it('has nothing to say about a cluster that is as configured, or not founded yet', () => {
-    founding().check();
+    bootstrapper().check();
     store.run(founded);
-    founding().check();
+    bootstrapper().check();
     expect([fatal, told]).to.deep.equal([[], []]);
   });
 
   it('has nothing to say where the lease is only another than the default of today', () => {
     store.run(founded);
     const bootstrap = { ...INIT, lease: { leaseMs: 9_000, driftPpm: 1, marginMs: 1 } };
-    founding({ bootstrap, leaseInFile: {} }).check();
-    founding({ bootstrap, leaseInFile: { driftPpm: INIT.lease.driftPpm } }).check();
+    bootstrapper({ bootstrap, leaseInFile: {} }).check();
+    bootstrapper({ bootstrap, leaseInFile: { driftPpm: INIT.lease.driftPpm } }).check();
     expect([fatal, told]).to.deep.equal([[], []]);
-    founding({ bootstrap, leaseInFile: { driftPpm: 1 } }).check();
+    bootstrapper({ bootstrap, leaseInFile: { driftPpm: 1 } }).check();
     expect(told).to.have.length(1);
     expect(told[0]).to.deep.include({ setting: 'lease', configured: '2600ms, drift 1ppm, margin 100ms' });
   });
 
   it('says so when the file says otherwise about what is fixed since the founding', () => {
     store.run(founded);
-    founding({ bootstrap: { geometry: GEOMETRY, lease: { ...INIT.lease, leaseMs: 9_000 }, raiseBy: 77n }, members: [1, 2].map(memberOf) }).check();
+    bootstrapper({
+      bootstrap: { geometry: GEOMETRY, lease: { ...INIT.lease, leaseMs: 9_000 }, raiseBy: 77n },
+      members: [1, 2].map(memberOf),
+    }).check();
     expect(told).to.deep.equal([
       {
         type: 'settingIgnored',

@@ -4,7 +4,7 @@ import { expect } from 'chai';
 import { levelNotesFile, NO_LEVEL_NOTES } from '../../../src/store/cluster-level.js';
 import { TestFolder } from './storage/disk.js';
 
-describe('the notes of the level', () => {
+describe('cluster level notes', () => {
   let folder: TestFolder;
 
   beforeEach(async () => {

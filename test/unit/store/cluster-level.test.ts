@@ -69,7 +69,7 @@ describe('the level of a cluster', () => {
     for (let passedMs = 0; passedMs < forMs; passedMs += 1_000) {
       clock.advance(1_000);
       each();
-      keeper.look();
+      keeper.reconcile();
     }
   }
 
@@ -109,16 +109,16 @@ describe('the level of a cluster', () => {
     await keeper.stop();
     isLeading = false;
     const other = keeperWith(NO_LEVEL_NOTES);
-    other.take(notes, { isLeader: true });
+    other.merge(notes, { isLeader: true });
     expect(other.notes.quietMs).to.equal(20 * HOUR_MS);
-    other.take({ ...notes, quietMs: 0 }, { isLeader: false });
+    other.merge({ ...notes, quietMs: 0 }, { isLeader: false });
     expect(other.notes.quietMs).to.equal(20 * HOUR_MS);
     expect((await file.read()).quietMs).to.be.within(20 * HOUR_MS - 600_000, 20 * HOUR_MS);
   });
 
   it('does not count the time in which this process was paused', () => {
     clock.stall(RISES_AFTER_MS);
-    keeper.look();
+    keeper.reconcile();
     expect(proposed).to.deep.equal([]);
   });
 
@@ -127,7 +127,7 @@ describe('the level of a cluster', () => {
     const kept = await file.read();
     expect(kept.hold).to.include({ reason: 'a test week' });
     const other = keeperWith(NO_LEVEL_NOTES);
-    other.take(kept, { isLeader: false });
+    other.merge(kept, { isLeader: false });
     keeper = other;
     pass(2 * RISES_AFTER_MS);
     expect(proposed).to.deep.equal([]);
@@ -136,7 +136,7 @@ describe('the level of a cluster', () => {
 
     await keeper.hold({ reason: '', isOver: true });
     // What a store remembers that was away meanwhile is older news.
-    keeper.take(kept, { isLeader: false });
+    keeper.merge(kept, { isLeader: false });
     pass(RISES_AFTER_MS);
     expect(proposed).to.have.length(1);
     expect(told.map(({ type }) => type)).to.deep.equal(['levelHeld', 'levelReleased']);
@@ -160,7 +160,7 @@ describe('the level of a cluster', () => {
   });
 
   it('is not raised by a leader that has not heard from every AllocSvr yet', async () => {
-    keeper.look();
+    keeper.reconcile();
     const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
     expect([error.code, error.definite, error.retryAfterMs]).to.deep.equal(['UNAVAILABLE', true, 10_000]);
   });

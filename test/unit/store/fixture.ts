@@ -4,7 +4,7 @@ import type { Geometry } from '../../../src/model/geometry.js';
 import { parseAllocId, parseIncarnation, type SectionId, toEpoch, toSectionId, toSeq } from '../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS } from '../../../src/model/lease.js';
 import { encodeCommand } from '../../../src/store/state/command-codec.js';
-import type { AssignedRun, Caller, Command, RaiseItem, ReleasedRun } from '../../../src/store/state/command.js';
+import type { AssignedRange, Caller, Command, RaiseItem, ReleasedRange } from '../../../src/store/state/command.js';
 import { Replica } from '../../../src/store/state/replica.js';
 import type { Result } from '../../../src/store/state/state-machine.js';
 import type { Section, StoreState } from '../../../src/store/state/state.js';
@@ -40,7 +40,7 @@ export function raiseOf(number: number, epoch: number, to: bigint): RaiseItem {
   return { section: toSectionId(number), epoch: toEpoch(epoch), to: toSeq(to) };
 }
 
-export function releaseOf(firstSection: number, epoch: number, trueMax: bigint, sectionCount = 1, digest?: string): ReleasedRun {
+export function releaseOf(firstSection: number, epoch: number, trueMax: bigint, sectionCount = 1, digest?: string): ReleasedRange {
   return { firstSection: toSectionId(firstSection), sectionCount, epoch: toEpoch(epoch), trueMax: toSeq(trueMax), ...optional('digest', digest) };
 }
 
@@ -99,7 +99,7 @@ export class TestReplica {
     return this.run({ type: 'raise', ...caller, raises });
   }
 
-  release(caller: Caller, ...releases: readonly ReleasedRun[]): Result {
+  release(caller: Caller, ...releases: readonly ReleasedRange[]): Result {
     return this.run({ type: 'release', ...caller, generation: GENERATION, releases });
   }
 
@@ -111,7 +111,7 @@ export class TestReplica {
     return this.state.sections[number]!;
   }
 
-  #decision(runs: readonly AssignedRun[]) {
+  #decision(runs: readonly AssignedRange[]) {
     return { arbiterTerm: 1, basedOn: this.state.version, runs, ...MOTIVE };
   }
 }

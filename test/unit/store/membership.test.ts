@@ -10,11 +10,11 @@ import { applyMembershipChange, membershipChangeFrom } from '../../../src/store/
 import { INIT, TestReplica } from './fixture.js';
 
 const LAST = 5_000;
-const founder = (id: number) => ({ id, name: `s${id}`, nodeUuid: `${id}`.repeat(32), peerAddress: `s${id}:1`, address: `s${id}:2` });
-const joiner = { ...founder(4), id: 70_000, isLearner: false, replacesId: undefined };
+const initialMember = (id: number) => ({ id, name: `s${id}`, nodeUuid: `${id}`.repeat(32), peerAddress: `s${id}:1`, address: `s${id}:2` });
+const joiningMember = { ...initialMember(4), id: 70_000, isLearner: false, replacesId: undefined };
 
 /** The leader is node 1 of three; whoever is in `silent` does not answer. */
-class Stage implements GroupPort {
+class Fixture implements GroupPort {
   readonly store = new TestReplica();
   readonly progress = new Map<number, Progress>();
   readonly changes: ConfChange[] = [];
@@ -23,7 +23,7 @@ class Stage implements GroupPort {
   readonly admin: GroupAdmin;
 
   constructor() {
-    this.store.run({ ...INIT, members: [1, 2, 3].map(founder) });
+    this.store.run({ ...INIT, members: [1, 2, 3].map(initialMember) });
     for (const id of [1, 2, 3]) this.add(id, { match: LAST });
     this.admin = new GroupAdmin(this, (error) => expect.fail(String(error)));
   }
@@ -63,8 +63,8 @@ class Stage implements GroupPort {
 
   /** What Raft would do when the add is applied. */
   learn(match: number): void {
-    this.conf = { ...this.conf, learners: [joiner.id] };
-    this.add(joiner.id, { match, isLearner: true });
+    this.conf = { ...this.conf, learners: [joiningMember.id] };
+    this.add(joiningMember.id, { match, isLearner: true });
   }
 }
 
@@ -76,81 +76,86 @@ async function refusalOf(promise: Promise<unknown>): Promise<SeqError> {
 }
 
 describe('group admin', () => {
-  let stage: Stage;
+  let fixture: Fixture;
 
   beforeEach(() => {
-    stage = new Stage();
+    fixture = new Fixture();
   });
 
   it('adds who comes as a learner first', async () => {
-    await stage.admin.add(joiner);
-    expect(stage.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'addLearner', nodeId: joiner.id }]]);
-    expect(stage.admin.list().at(-1)).to.include({ id: joiner.id, role: 'learner', wantsVote: true });
+    await fixture.admin.add(joiningMember);
+    expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'addLearner', nodeId: joiningMember.id }]]);
+    expect(fixture.admin.list().at(-1)).to.include({ id: joiningMember.id, role: 'learner', wantsVote: true });
   });
 
   it('promotes a learner by itself once it has come to where the leader was, and not before', async () => {
-    await stage.admin.add(joiner);
-    stage.learn(LAST - 1_000);
-    stage.admin.tend();
-    expect(stage.changes).to.have.length(1);
-    stage.learn(LAST);
-    stage.admin.tend();
-    expect(stage.changes.at(-1)?.steps).to.deep.equal([{ type: 'addVoter', nodeId: joiner.id }]);
+    await fixture.admin.add(joiningMember);
+    fixture.learn(LAST - 1_000);
+    fixture.admin.reconcile();
+    expect(fixture.changes).to.have.length(1);
+    fixture.learn(LAST);
+    fixture.admin.reconcile();
+    expect(fixture.changes.at(-1)?.steps).to.deep.equal([{ type: 'addVoter', nodeId: joiningMember.id }]);
   });
 
   it('leaves a learner alone that is to stay one, and one that does not answer', async () => {
-    await stage.admin.add({ ...joiner, isLearner: true });
-    stage.learn(LAST);
-    stage.admin.tend();
-    expect(stage.changes).to.have.length(1);
+    await fixture.admin.add({ ...joiningMember, isLearner: true });
+    fixture.learn(LAST);
+    fixture.admin.reconcile();
+    expect(fixture.changes).to.have.length(1);
   });
 
   it('replaces in one joint change', async () => {
-    await stage.admin.add({ ...joiner, name: 's2', replacesId: 2 });
-    stage.learn(LAST);
-    stage.admin.tend();
-    expect(stage.changes.at(-1)?.steps).to.deep.equal([
-      { type: 'addVoter', nodeId: joiner.id },
+    await fixture.admin.add({ ...joiningMember, name: 's2', replacesId: 2 });
+    fixture.learn(LAST);
+    fixture.admin.reconcile();
+    expect(fixture.changes.at(-1)?.steps).to.deep.equal([
+      { type: 'addVoter', nodeId: joiningMember.id },
       { type: 'remove', nodeId: 2 },
     ]);
   });
 
   it('does not promote by hand what has not caught up, and says how far it is behind', async () => {
-    await stage.admin.add({ ...joiner, isLearner: true });
-    stage.learn(LAST - 4_000);
-    const error = await refusalOf(stage.admin.promote('s4'));
+    await fixture.admin.add({ ...joiningMember, isLearner: true });
+    fixture.learn(LAST - 4_000);
+    const error = await refusalOf(fixture.admin.promote('s4'));
     expect([error.code, error.message]).to.deep.equal(['UNAVAILABLE', 's4 has not caught up: it is 4000 entries behind, and may be 100']);
-    expect((await refusalOf(stage.admin.promote('s2'))).message).to.contain('s2 is a voter');
+    expect((await refusalOf(fixture.admin.promote('s2'))).message).to.contain('s2 is a voter');
   });
 
   it('refuses a removal after which too few would answer, with the count', async () => {
-    stage.silence(3);
-    const error = await refusalOf(stage.admin.remove('s2'));
+    fixture.silence(3);
+    const error = await refusalOf(fixture.admin.remove('s2'));
     expect([error.code, error.message]).to.deep.equal(['WOULD_LOSE_QUORUM', 'without s2 there are 2 voters, of which 2 must answer, and 1 do']);
-    await stage.admin.remove('s3');
-    expect(stage.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'remove', nodeId: 3 }]]);
+    await fixture.admin.remove('s3');
+    expect(fixture.changes.map(({ steps }) => steps)).to.deep.equal([[{ type: 'remove', nodeId: 3 }]]);
   });
 
   it('refuses to remove the only voter', async () => {
-    stage.conf = { ...EMPTY_CONF_STATE, voters: [1] };
-    expect((await refusalOf(stage.admin.remove('s1'))).message).to.equal('s1 is the only voter');
+    fixture.conf = { ...EMPTY_CONF_STATE, voters: [1] };
+    expect((await refusalOf(fixture.admin.remove('s1'))).message).to.equal('s1 is the only voter');
   });
 
   it('makes one change at a time: while a replacement is under way it says whom it needs', async () => {
-    stage.conf = { ...stage.conf, votersOutgoing: [1, 2, 3] };
-    const error = await refusalOf(stage.admin.remove('s3'));
+    fixture.conf = { ...fixture.conf, votersOutgoing: [1, 2, 3] };
+    const error = await refusalOf(fixture.admin.remove('s3'));
     expect([error.code, error.definite, error.message.includes('nodes 1, 2, 3')]).to.deep.equal(['UNAVAILABLE', true, true]);
   });
 
   it('is a leader’s business: another one says so before anything else', async () => {
-    stage.isLeading = false;
-    for (const asked of [stage.admin.add(joiner), stage.admin.promote('s2'), stage.admin.remove('nobody'), stage.admin.update('s2', {})])
+    fixture.isLeading = false;
+    for (const asked of [
+      fixture.admin.add(joiningMember),
+      fixture.admin.promote('s2'),
+      fixture.admin.remove('nobody'),
+      fixture.admin.update('s2', {}),
+    ])
       expect((await refusalOf(asked)).code).to.equal('NOT_LEADER');
   });
 
   it('names who there is when it does not know a name, and keeps a member reachable where it moved', async () => {
-    expect((await refusalOf(stage.admin.remove('s9'))).message).to.equal('no member is called s9; there are s1, s2, s3');
-    await stage.admin.update('s2', { address: 'new:2' });
-    expect(stage.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });
+    expect((await refusalOf(fixture.admin.remove('s9'))).message).to.equal('no member is called s9; there are s1, s2, s3');
+    await fixture.admin.update('s2', { address: 'new:2' });
+    expect(fixture.store.state.member(2)).to.include({ address: 'new:2', peerAddress: 's2:1' });
   });
 });

@@ -7,7 +7,9 @@ import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import { type Channel, GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { AdminServiceService } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { StoreServiceService as Store } from '../../../src/rpc/gen/seqsvr/v1/store.js';
+import type { StoreEvent } from '../../../src/store/events.js';
 import { StoreServer, type StoreServerOptions } from '../../../src/store/server.js';
+import { expectIdle } from '../idle.js';
 import { CLUSTER_ID, GEOMETRY, INIT, run } from './fixture.js';
 import { TestFolder } from './storage/disk.js';
 
@@ -59,7 +61,8 @@ describe('StoreServer', function () {
   }
 
   it('leads alone, hands its sections to the first who registers, and shows the same after a restart', async () => {
-    const server = await start();
+    const events: StoreEvent[] = [];
+    const server = await start({ observe: (event) => void events.push(event) });
     const { maxSeq, hash } = await use(server, async (channel) => {
       await eventually(() => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL));
       const windows = await eventually(async () => {
@@ -78,12 +81,34 @@ describe('StoreServer', function () {
       return { maxSeq: outcomes[0]?.maxSeq, hash: await hashOf(channel) };
     });
     expect(maxSeq).to.equal(4_000n);
+    expect(events.find(({ type }) => type === 'sectionsAssigned')).to.include({ cause: 'noOwner', reason: 'sections without an owner' });
     await running.pop()!.stop();
 
     await use(await start(), async (channel) => {
       expect(await hashOf(channel)).to.equal(hash);
       const { assignment } = await eventually(() => channel.call(Store.load, A, CALL));
       expect(assignment?.windows.find(({ firstSection }) => firstSection === 7)?.maxSeq).to.equal(4_000n);
+    });
+    expect(fatal).to.deep.equal([]);
+  });
+
+  it('serves on with nothing left in flight after refused reads, proposals and admin calls', async () => {
+    const server = await start();
+    await use(server, async (channel) => {
+      const register = (caller: typeof A) =>
+        channel.call(Store.register, { ...caller, address: 'a1:7000', zone: '', clusterId: '', knownLevel: NEWEST_LEVEL }, CALL);
+      const successor = run('a1', 2);
+      await eventually(() => register(A));
+      await register(successor);
+      await expectRefusal(channel.call(Store.load, A, CALL), 'NOT_OWNER', 'superseded');
+      await expectRefusal(channel.call(Store.raise, { ...A, raises: [] }, CALL), 'NOT_OWNER', 'superseded');
+      await expectRefusal(channel.call(Store.drain, A, CALL), 'NOT_OWNER', 'superseded');
+      await expectRefusal(channel.call(AdminServiceService.removeMember, { name: 's1' }, CALL), 'WOULD_LOSE_QUORUM', 'only voter');
+      await expectIdle(
+        () => channel.call(Store.load, successor, CALL),
+        () => channel.call(Store.drain, successor, CALL),
+        server,
+      );
     });
     expect(fatal).to.deep.equal([]);
   });
@@ -95,6 +120,7 @@ describe('StoreServer', function () {
     await expectRefusal(start({ ...elsewhere, listen: server.address }), 'INVALID_ARGUMENT', 'is in use by another process');
     await expectRefusal(start({ ...elsewhere, peerListen: server.address }), 'INVALID_ARGUMENT', 'is in use by another process');
     await start(elsewhere);
+    await expectIdle(() => use(server, hashOf), server);
   });
 
   it('ends its arbiter with it: nothing keeps a stopped process alive', async () => {

@@ -8,15 +8,15 @@ const READING: AllocReading = {
   sectionCount: 2,
   leaseLeftMs: 2_500,
   isServing: true,
-  sectionFigures: () => Promise.resolve({ residentUidCount: 2_048, headroomRatioMin: 0.5 }),
+  sectionStats: () => Promise.resolve({ residentUidCount: 2_048, headroomRatioMin: 0.5 }),
   version: { generation: 1_750_000_000, value: 9 },
   streamCount: 3,
   frameCount: 40,
   opCount: 700,
   lateOpCount: 6,
-  routesTold: { wholeCount: 2, deltaCount: 3 },
+  routingUpdatesSent: { wholeCount: 2, deltaCount: 3 },
   overQuotaCount: 5,
-  burnRefusedCount: 4,
+  advanceRefusedCount: 4,
 };
 
 describe('AllocMetrics', () => {
@@ -88,6 +88,7 @@ describe('AllocMetrics', () => {
     alloc.maxSeqRaised({ tookMs: 5 });
     alloc.maxSeqRaised({ tookMs: 7 });
     const name = 'seqsvr_alloc_advance_duration_seconds';
+    expect(await valueOf('seqsvr_alloc_raises_total')).to.equal(2);
     expect(await valueOf('seqsvr_alloc_advances_total')).to.equal(2);
     expect(await valueOf(name, `${name}_sum`)).to.be.closeTo(0.012, 1e-9);
   });

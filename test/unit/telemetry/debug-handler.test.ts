@@ -6,7 +6,7 @@ import { expect } from 'chai';
 import { type Principal, ROLES } from '../../../src/rpc/auth/access.js';
 import type { AuditEvent } from '../../../src/rpc/auth/audit.js';
 import { AdminServer } from '../../../src/telemetry/admin-server.js';
-import { DebugDesk, type DebugParts, type Slice } from '../../../src/telemetry/debug-handler.js';
+import { DebugHandler, type DebugOptions, type Slice } from '../../../src/telemetry/debug-handler.js';
 import { projectRoot } from '../../project-root.js';
 import { debugParts } from './debug-fixture.js';
 
@@ -20,7 +20,7 @@ describe('/debug of an admin port without TLS', function () {
   this.timeout(20_000);
   let server: AdminServer;
   let audited: AuditEvent[];
-  let parts: DebugParts;
+  let parts: DebugOptions;
 
   beforeEach(async () => {
     audited = [];
@@ -86,7 +86,7 @@ describe('/debug of an admin port without TLS', function () {
     // The first one has begun once the second is refused.
     let second = await ask('/debug/profile?forMs=1', 'POST');
     while (second.status === 200) second = await ask('/debug/profile?forMs=1', 'POST');
-    expect([second.status, second.json['message']]).to.deep.equal([429, 'a CPU profile is under way, and there is one at a time']);
+    expect([second.status, second.json['message']]).to.deep.equal([429, 'a CPU profile is in progress, and only one can run at a time']);
     expect((await first).json).to.include.keys('nodes', 'samples', 'timeDeltas');
     expect((await ask('/debug/profile?forMs=60001', 'POST')).json['message']).to.equal('forMs must be in [1, 60000], got 60001');
     expect((await ask('/debug/profile?forMs=1', 'POST')).status).to.equal(200);
@@ -101,17 +101,17 @@ describe('/debug of an admin port without TLS', function () {
     // In a process of its own: the heap of all tests takes seconds.
     const script = `
       import { text } from 'node:stream/consumers';
-      const { Inspection } = await import('${pathToFileURL(join(projectRoot, 'dist/src/telemetry/debug-handler.js')).href}');
+      const { Profiler } = await import('${pathToFileURL(join(projectRoot, 'dist/src/telemetry/debug-handler.js')).href}');
       const { systemClock: clock } = await import('${pathToFileURL(join(projectRoot, 'dist/src/base/clock.js')).href}');
-      const inspection = new Inspection({ clock });
-      const snapshot = inspection.heapSnapshot({ maxMb: 100 });
+      const profiler = new Profiler({ clock });
+      const snapshot = profiler.heapSnapshot({ maxMb: 100 });
       let refusal = '';
-      try { inspection.heapSnapshot({ maxMb: 100 }); } catch (error) { refusal = error.message; }
+      try { profiler.heapSnapshot({ maxMb: 100 }); } catch (error) { refusal = error.message; }
       const { nodes } = JSON.parse(await text(snapshot));
-      await inspection.cpuProfile(1, new AbortController().signal);
+      await profiler.cpuProfile(1, new AbortController().signal);
       console.log(JSON.stringify({ refusal, hasNodes: nodes.length > 1000 }));`;
     const said = execFileSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' });
-    expect(JSON.parse(said)).to.deep.equal({ refusal: 'a heap snapshot is under way, and there is one at a time', hasNodes: true });
+    expect(JSON.parse(said)).to.deep.equal({ refusal: 'a heap snapshot is in progress, and only one can run at a time', hasNodes: true });
   });
 
   it('is not for pages of a browser that come under another name', async () => {
@@ -125,7 +125,7 @@ describe('/debug of an admin port without TLS', function () {
   async function statusFor(remoteAddress: string, identify?: () => Principal | undefined): Promise<number> {
     const asked = { method: 'GET', url: '/debug/numbers', headers: { host: '10.0.0.1' }, socket: { remoteAddress, remotePort: 1 } };
     const signal = { aborted: false, reason: undefined, addEventListener: () => undefined, removeEventListener: () => undefined };
-    return (await new DebugDesk(parts).answer(asked as unknown as IncomingMessage, { identify, signal })).status;
+    return (await new DebugHandler(parts).answer(asked as unknown as IncomingMessage, { identify, signal })).status;
   }
 
   it('is for admins alone where callers have names, from wherever they ask, and a denied look is written down', async () => {

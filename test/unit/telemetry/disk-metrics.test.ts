@@ -37,7 +37,7 @@ describe('addDiskMetrics', () => {
     const [missing, real] = [make(), make()];
     addDiskMetrics(missing, '/nowhere/at/all');
     addDiskMetrics(real, '.');
-    for (let round = 0; round < 100 && (await shown(real))[1] === 0; round++) await settled();
+    while ((await shown(real))[1] === 0) await settled();
     expect(await shown(missing)).to.deep.equal([0, 0]);
     const [free = 0, size = 0] = await shown(real);
     expect(size).to.be.greaterThan(free);

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { LEVEL_FOR_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telemetry/log-level.js';
+import { OVERRIDE_MAX_MS, LogThreshold, parseLogLevel } from '../../../src/telemetry/log-level.js';
 import { VirtualClock } from '../virtual-clock.js';
 
 describe('LogThreshold', () => {
@@ -34,8 +34,11 @@ describe('LogThreshold', () => {
 
   it('refuses a time that is none or too long, and keeps what it had', () => {
     const threshold = new LogThreshold({ level: 'info', clock: new VirtualClock() });
-    for (const forMs of [0, -1, Number.NaN, LEVEL_FOR_MAX_MS + 1])
-      expect(() => threshold.set('debug', forMs), String(forMs)).to.throw(SeqError, `a level is set for 1 to ${LEVEL_FOR_MAX_MS} ms, got ${forMs}`);
+    for (const forMs of [0, -1, Number.NaN, OVERRIDE_MAX_MS + 1])
+      expect(() => threshold.set('debug', forMs), String(forMs)).to.throw(
+        SeqError,
+        `a log level can be set for 1 to ${OVERRIDE_MAX_MS} ms, got ${forMs}`,
+      );
     expect(threshold.level).to.equal('info');
   });
 

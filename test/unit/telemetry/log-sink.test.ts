@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { LogSink } from '../../../src/telemetry/log.js';
 
-describe('where the log goes', () => {
+describe('LogSink', () => {
   const realWrite = fs.writeSync;
   const writeWith = (write: typeof fs.writeSync): void => {
     fs.writeSync = write;

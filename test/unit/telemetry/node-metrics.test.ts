@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { MethodFigures } from '../../../src/rpc/server/method-stats.js';
+import { MethodStats } from '../../../src/rpc/server/method-stats.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
 import { addCallMetrics } from '../../../src/telemetry/node-metrics.js';
 import { readPage } from './page.js';
@@ -7,11 +7,11 @@ import { readPage } from './page.js';
 describe('addCallMetrics', () => {
   const labels = 'grpc_type="unary",grpc_service="seqsvr.v1.SeqService",grpc_method="Next"';
   let metrics: Metrics;
-  let next: MethodFigures;
+  let next: MethodStats;
 
   beforeEach(() => {
     metrics = new Metrics({ version: 'x', hasProcess: false });
-    next = new MethodFigures('/seqsvr.v1.SeqService/Next', { requestStream: false, responseStream: false });
+    next = new MethodStats('/seqsvr.v1.SeqService/Next', { requestStream: false, responseStream: false });
     addCallMetrics(metrics, () => [next]);
   });
   const samplesOf = async (name: string): Promise<ReadonlyMap<string, number>> => readPage(await metrics.render()).get(name)!.samples;

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { DurationCounts } from '../../../src/base/histogram.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
-import { addRaftMetrics, type RaftWork } from '../../../src/telemetry/store-metrics.js';
+import { addRaftMetrics, type RaftStats } from '../../../src/telemetry/store-metrics.js';
 import { readPage } from './page.js';
 
 const took = (...ms: readonly number[]): DurationCounts => {
@@ -10,7 +10,7 @@ const took = (...ms: readonly number[]): DurationCounts => {
   return counts;
 };
 
-const WORK: RaftWork = {
+const WORK: RaftStats = {
   pendingCount: 2,
   committedCount: 30,
   failedCount: 4,
@@ -18,13 +18,13 @@ const WORK: RaftWork = {
   applies: took(0.01),
   reads: took(3),
   peers: [
-    { name: 's2', lag: 5, beats: { roundTrips: took(0.5, 8_000), missedCount: 1 } },
-    { name: 's3', lag: undefined, beats: undefined },
+    { name: 's2', lag: 5, heartbeats: { roundTrips: took(0.5, 8_000), missedCount: 1 } },
+    { name: 's3', lag: undefined, heartbeats: undefined },
   ],
 };
 
 describe('addRaftMetrics', () => {
-  const shownOf = async (read: () => RaftWork | undefined) => {
+  const shownOf = async (read: () => RaftStats | undefined) => {
     const metrics = new Metrics({ version: 'x', hasProcess: false });
     addRaftMetrics(metrics, read);
     return async (sample: string): Promise<number | undefined> =>

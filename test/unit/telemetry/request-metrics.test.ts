@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { type ErrorCode, ERRORS } from '../../../src/base/errors.js';
 import { DurationCounts } from '../../../src/base/histogram.js';
-import { MethodFigures } from '../../../src/rpc/server/method-stats.js';
+import { MethodStats } from '../../../src/rpc/server/method-stats.js';
 import { requestsOf } from '../../../src/telemetry/alloc-metrics.js';
 
 describe('requestsOf', () => {
@@ -9,11 +9,11 @@ describe('requestsOf', () => {
     const failedCounts = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 0])) as Record<ErrorCode, number>;
     failedCounts.NOT_OWNER = 3;
     failedCounts.RESOURCE_EXHAUSTED = 1;
-    const next = new MethodFigures('/seqsvr.v1.SeqService/Next', { requestStream: false, responseStream: false });
+    const next = new MethodStats('/seqsvr.v1.SeqService/Next', { requestStream: false, responseStream: false });
     for (const status of [0, 0, 9, 14]) next.handled(status, 1);
     // Its operations are counted, and not the stream; other services hand out nothing.
-    const exchange = new MethodFigures('/seqsvr.v1.SeqService/Exchange', { requestStream: true, responseStream: true });
-    const status = new MethodFigures('/seqsvr.v1.AdminService/GetStatus', { requestStream: false, responseStream: false });
+    const exchange = new MethodStats('/seqsvr.v1.SeqService/Exchange', { requestStream: true, responseStream: true });
+    const status = new MethodStats('/seqsvr.v1.AdminService/GetStatus', { requestStream: false, responseStream: false });
     for (const other of [exchange, status]) other.handled(0, 1);
     const answers = { answeredCount: 100, failedCounts, replies: new DurationCounts() };
     const none = { ok: 0, moved: 0, unavailable: 0, overloaded: 0, timeout: 0, invalid: 0, other: 0 };

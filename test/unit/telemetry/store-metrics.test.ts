@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { REASONS } from '../../../src/arbiter/planner.js';
+import { REASONS } from '../../../src/arbiter/reasons.js';
 import { Metrics } from '../../../src/telemetry/metrics.js';
-import { moveReason, StoreMetrics, type StoreReading } from '../../../src/telemetry/store-metrics.js';
+import { moveLabel, StoreMetrics, type StoreReading } from '../../../src/telemetry/store-metrics.js';
 import { readPage, type Shown } from './page.js';
 
 const READING: StoreReading = {
@@ -136,8 +136,9 @@ describe('StoreMetrics', () => {
   });
 
   it('has a kind for everything that the arbiter says', () => {
-    // Ops does not know the arbiter; a test may.
-    const kinds = Object.values(REASONS).map((reason) => moveReason(`${reason}: a1`));
+    // Telemetry may not import the arbiter, so this test keeps their tables in step.
+    const kinds = Object.values(REASONS).map((reason) => moveLabel({ reason: `${reason}: a1` }));
+    expect(Object.keys(REASONS).map((cause) => moveLabel({ cause, reason: 'draining: the cause wins' }))).to.deep.equal(kinds);
     expect(kinds).to.have.members([
       'reported_dead',
       'lease_over',

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { orderOf, ranksOf } from '../../../src/verify/check-history.js';
+import { orderOf, ranksOf } from '../../../src/verify/order.js';
 import { SeededRandom } from '../seeded-random.js';
 
 describe('orderOf', () => {

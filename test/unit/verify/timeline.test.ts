@@ -43,11 +43,11 @@ describe('windowOf', () => {
     expect(windowFor([next([0, 1], 5n), other, next([2, 3], 5n)]).bars).to.have.lengthOf(2);
   });
 
-  it('gives a client a lane more for each call that overlaps', () => {
+  it('gives a client another row for each call that overlaps', () => {
     const operations = [next([0, 10], 1n), next([1, 9], 1n), next([12, 13], 3n)];
-    const { bars, lanes } = windowFor(operations);
-    expect(lanes).to.deep.equal(['c', 'c']);
-    expect(bars.map(({ lane }) => lane)).to.deep.equal([0, 1, 0]);
+    const { bars, rows } = windowFor(operations);
+    expect(rows).to.deep.equal(['c', 'c']);
+    expect(bars.map(({ row }) => row)).to.deep.equal([0, 1, 0]);
   });
 
   it('shades the faults of that time, and no others', () => {

@@ -1,5 +1,12 @@
 import { expect } from 'chai';
-import { BurnGuard, type BurnLimits, DEFAULT_BURN_LIMITS, FREE_COUNT_MAX, LIFT_BURST_MS, UIDS_MAX } from '../../../../src/alloc/api/limits.js';
+import {
+  AdvanceLimiter,
+  type AdvanceLimits,
+  DEFAULT_ADVANCE_LIMITS,
+  FREE_COUNT_MAX,
+  LIFT_BURST_MS,
+  UIDS_MAX,
+} from '../../../../src/alloc/api/limits.js';
 import { ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import { SeqError } from '../../../../src/base/errors.js';
@@ -7,15 +14,15 @@ import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../
 import { RANGE_COUNT_MAX } from '../../../../src/rpc/limits.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
-const BURST = BigInt(DEFAULT_BURN_LIMITS.sectionLiftPerSecond) * BigInt(LIFT_BURST_MS / 1_000);
+const BURST = BigInt(DEFAULT_ADVANCE_LIMITS.sectionLiftPerSecond) * BigInt(LIFT_BURST_MS / 1_000);
 
-describe('BurnGuard', () => {
+describe('AdvanceLimiter', () => {
   let clock: VirtualClock;
-  let guard: BurnGuard;
+  let guard: AdvanceLimiter;
 
-  const begin = (limits: Partial<BurnLimits> = {}): void => {
+  const begin = (limits: Partial<AdvanceLimits> = {}): void => {
     clock = new VirtualClock();
-    guard = new BurnGuard(clock, { ...DEFAULT_BURN_LIMITS, ...limits });
+    guard = new AdvanceLimiter(clock, { ...DEFAULT_ADVANCE_LIMITS, ...limits });
   };
   beforeEach(() => begin());
 
@@ -51,7 +58,7 @@ describe('BurnGuard', () => {
     expect(guard.advance(section, slot(0), BURST)).to.equal(BURST);
     await clock.elapse(3_600_000);
     // One more step is let in whole, whatever is left.
-    expect(burn(section) - BURST <= BigInt(DEFAULT_BURN_LIMITS.uidLiftPerSecond) * 3_600n + ADVANCE_MAX).to.equal(true);
+    expect(burn(section) - BURST <= BigInt(DEFAULT_ADVANCE_LIMITS.uidLiftPerSecond) * 3_600n + ADVANCE_MAX).to.equal(true);
   });
 
   it('holds for a section also when one of its uids is lifted again and again after it was forgotten', () => {
@@ -102,7 +109,7 @@ describe('BurnGuard', () => {
     const range = refusalOf(() => guard.take(section, slot(0), 5_001));
     expect([range?.code, range?.message]).to.deep.equal([
       'INVALID_ARGUMENT',
-      'this AllocSvr hands out at most 5000 numbers at once (limits.rangeMax), got 5001: ask several times',
+      'this AllocSvr hands out at most 5000 numbers at once (limits.rangeMax), got 5001: split the request',
     ]);
     expect(guard.advance(section, slot(0), 1_005_000n)).to.equal(1_005_000n);
     const advance = refusalOf(() => guard.advance(section, slot(0), 2_005_001n));
@@ -119,7 +126,7 @@ describe('BurnGuard', () => {
 
   it('leaves a counter more than a hundred years, whatever is asked for', () => {
     const yearSeconds = 365.25 * 86_400;
-    expect(2 ** 63 / DEFAULT_BURN_LIMITS.sectionLiftPerSecond / yearSeconds).to.be.greaterThan(100);
+    expect(2 ** 63 / DEFAULT_ADVANCE_LIMITS.sectionLiftPerSecond / yearSeconds).to.be.greaterThan(100);
     expect(2 ** 63 / (FREE_COUNT_MAX * 2_000_000) / yearSeconds).to.be.greaterThan(100);
   });
 });

@@ -1,18 +1,18 @@
 import { expect } from 'chai';
 import { BATCH_UIDS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
 import { NextManyRequest, NextManyResponse } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { Handlers } from '../../../../src/rpc/server/server.js';
-import { ExchangeStage } from './exchange-fixture.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
+import { ExchangeFixture } from './exchange-fixture.js';
 
 type Call = { readonly request: NextManyRequest; readonly cancelled: boolean; getDeadline(): number; getPeer(): string };
 type Unary = (call: Call, callback: (error: unknown, answer?: Buffer) => void) => void;
 
 describe('a batch of many uids', () => {
   it('is answered a piece in a turn, each uid in its place and above its own floor, the table once', async () => {
-    const stage = new ExchangeStage();
-    await stage.start(0, 1);
-    const handlers = new Handlers({ clock: stage.clock, onBug: (error) => expect.fail(String(error)) });
-    const { implementation } = stage.service.services(handlers).find(({ definition }) => 'nextMany' in definition)!;
+    const fixture = new ExchangeFixture();
+    await fixture.start(0, 1);
+    const handlers = new Handlers({ clock: fixture.clock, onBug: (error) => expect.fail(String(error)) });
+    const { implementation } = fixture.service.services(handlers).find(({ definition }) => 'nextMany' in definition)!;
     const uidCount = 2 * BATCH_UIDS_PER_TURN + 500;
     const uids = Array.from({ length: uidCount }, (_, at) => BigInt(at % 900));
     // Nobody has seen a number, but of one uid in the last piece: more than there is.
@@ -24,11 +24,11 @@ describe('a batch of many uids', () => {
         bytes === undefined ? reject(error) : resolve(NextManyResponse.decode(bytes)),
       );
     });
-    await stage.clock.elapse(10);
+    await fixture.clock.elapse(10);
     const { items, routing } = await answer;
     const expected = uids.map((_, at) => (at === uidCount - 1 ? 'UNAVAILABLE' : BigInt(1 + Math.floor(at / 900))));
     expect(items.map(({ seq, error }) => error?.code ?? seq)).to.deep.equal(expected);
     expect(routing?.allocs.map(({ id }) => id)).to.deep.equal(['a', 'b']);
-    stage.node.stop();
+    fixture.node.stop();
   });
 });

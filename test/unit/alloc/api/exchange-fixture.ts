@@ -1,17 +1,17 @@
 import { EventEmitter } from 'node:events';
 import { Metadata } from '@grpc/grpc-js';
-import { type BurnLimits, type Limits, quotasOf } from '../../../../src/alloc/api/limits.js';
+import { type AdvanceLimits, callerQuotas, type QuotaLimits } from '../../../../src/alloc/api/limits.js';
 import { AllocService } from '../../../../src/alloc/api/service.js';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
 import { optional, type SeqError } from '../../../../src/base/errors.js';
-import { AlarmBoard } from '../../../../src/model/alarms.js';
+import { ActiveAlarms } from '../../../../src/model/alarms.js';
 import type { AllocId } from '../../../../src/model/ids.js';
 import { NO_VERSION, type Version } from '../../../../src/model/version.js';
 import type { Principal } from '../../../../src/rpc/auth/access.js';
 import { decodeOpsFrame, decodeOpsReply, encodeOpsFrame, type OpsReply } from '../../../../src/rpc/codec/exchange.js';
-import { ColumnRoom } from '../../../../src/rpc/codec/protobuf.js';
-import { Handlers } from '../../../../src/rpc/server/server.js';
+import { ColumnBuffer } from '../../../../src/rpc/codec/protobuf.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { FakeStore } from '../fake-store.js';
@@ -35,9 +35,9 @@ export interface FrameOptions {
 /** A frame's bytes. */
 export function frameOf(ops: readonly Op[], { id = 1, strict = false, timeoutMs = 0, routingVersion, heardVersion }: FrameOptions = {}): Buffer {
   const lengthMax = Math.max(1, ops.length);
-  const uids = new ColumnRoom({ width: 8, lengthMax });
-  const counts = ops.some(({ count = 1 }) => count !== 1) ? new ColumnRoom({ width: 4, lengthMax }) : undefined;
-  const floors = { values: new ColumnRoom({ width: 8, lengthMax }), places: new ColumnRoom({ width: 4, lengthMax }), length: 0 };
+  const uids = new ColumnBuffer({ width: 8, lengthMax });
+  const counts = ops.some(({ count = 1 }) => count !== 1) ? new ColumnBuffer({ width: 4, lengthMax }) : undefined;
+  const floors = { values: new ColumnBuffer({ width: 8, lengthMax }), places: new ColumnBuffer({ width: 4, lengthMax }), length: 0 };
   for (const [place, { uid, count = 1, floor }] of ops.entries()) {
     putBig(uids, place, uid);
     counts?.put(place, count);
@@ -49,7 +49,7 @@ export function frameOf(ops: readonly Op[], { id = 1, strict = false, timeoutMs 
   return encodeOpsFrame({ id, ...versions, strict, timeoutMs, opCount: ops.length, uids, counts, floors });
 }
 
-function putBig(room: ColumnRoom, place: number, value: bigint): void {
+function putBig(room: ColumnBuffer, place: number, value: bigint): void {
   room.put(place, Number(value & 0xffff_ffffn), Number(value >> 32n));
 }
 
@@ -155,7 +155,7 @@ function readFrame(bytes: Buffer): unknown {
 }
 
 /** AllocSvr 'a' with sections 0 and 1 of four, on a virtual clock, and its Exchange. */
-export class ExchangeStage {
+export class ExchangeFixture {
   readonly clock = new VirtualClock();
   readonly store = new FakeStore();
   readonly events: AllocEvent[] = [];
@@ -165,14 +165,18 @@ export class ExchangeStage {
   readonly service: AllocService;
   readonly #open: (stream: unknown) => void;
 
-  constructor({ isStrict = false, limits, burns }: { readonly isStrict?: boolean; readonly limits?: Limits; readonly burns?: BurnLimits } = {}) {
+  constructor({
+    isStrict = false,
+    limits,
+    advanceLimits,
+  }: { readonly isStrict?: boolean; readonly limits?: QuotaLimits; readonly advanceLimits?: AdvanceLimits } = {}) {
     const { clock, store } = this;
     const observe = (event: AllocEvent): unknown => this.events.push(event);
     const onFatal = (error: unknown): unknown => this.fatal.push(error as SeqError);
     const parts = { id: 'a' as AllocId, zone: '', renewEveryMs: 500, store, pull: () => Promise.resolve(), random: new SeededRandom(1) };
-    this.node = new AllocNode({ ...parts, clock, observe, onFatal, ...optional('limits', burns) });
-    const quotas = limits === undefined ? undefined : quotasOf(limits);
-    this.service = new AllocService({ node: this.node, clock, version: '', isStrict, quotas, alarms: new AlarmBoard() });
+    this.node = new AllocNode({ ...parts, clock, observe, onFatal, ...optional('limits', advanceLimits) });
+    const quotas = limits === undefined ? undefined : callerQuotas(limits);
+    this.service = new AllocService({ node: this.node, clock, version: '', isStrict, quotas, alarms: new ActiveAlarms() });
     const handlers = new Handlers({ clock, onBug: (error) => this.bugs.push(error), routingVersion: () => this.node.table?.version });
     const { implementation } = this.service.services(handlers).find(({ definition }) => 'exchange' in definition) ?? {};
     this.#open = implementation?.['exchange'] as unknown as (stream: unknown) => void;

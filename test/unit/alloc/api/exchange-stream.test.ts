@@ -1,13 +1,14 @@
 import { expect } from 'chai';
-import { FRAMES_PENDING_MAX, REFUSED_REST_MS } from '../../../../src/alloc/api/exchange-stream.js';
-import { LATE_OPS_MAX, SLOW_OPS_PER_TURN } from '../../../../src/alloc/api/frame.js';
-import { DEFAULT_BURN_LIMITS, FREE_COUNT_MAX } from '../../../../src/alloc/api/limits.js';
+import { FRAMES_PENDING_MAX, COOLDOWN_MS } from '../../../../src/alloc/api/exchange-stream.js';
+import { DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from '../../../../src/alloc/api/limits.js';
+import { PENDING_OPS_MAX, SLOW_OPS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId } from '../../../../src/model/ids.js';
 import { COUNTED_HEADER } from '../../../../src/rpc/auth/authenticator.js';
 import { OpsFrame } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
-import { ExchangeStage, FakeStream, frameOf, type FrameOptions, type Op, shown } from './exchange-fixture.js';
+import { expectRecovery, SPARE_SECTION } from '../recovery.js';
+import { ExchangeFixture, FakeStream, frameOf, type FrameOptions, type Op, shown } from './exchange-fixture.js';
 
 const FULL = OPS_PER_FRAME_MAX;
 const EMPTY: OpsFrame = {
@@ -25,20 +26,32 @@ const EMPTY: OpsFrame = {
 /** A frame that our own code would not write. */
 const wireFrame = (fields: Partial<OpsFrame>): Uint8Array => OpsFrame.encode({ ...EMPTY, ...fields }).finish();
 
-describe('Exchange', () => {
-  let stage: ExchangeStage;
+describe('ExchangeStream', () => {
+  let fixture: ExchangeFixture;
   let stream: FakeStream;
 
   const begin = async (options = {}): Promise<void> => {
-    stage = new ExchangeStage(options);
-    await stage.start();
-    stream = stage.open();
+    fixture = new ExchangeFixture(options);
+    await fixture.start();
+    stream = fixture.open();
   };
   beforeEach(() => begin());
-  afterEach(() => {
-    expect(stage.bugs).to.deep.equal([]);
-    expect(stage.fatal).to.deep.equal([]);
-    stage.node.stop();
+  const goodFrame = async (): Promise<void> => {
+    const other = new FakeStream();
+    // Another caller, because the test may have used up a quota.
+    other.peer = '10.9.9.9:1';
+    await new Promise((resolve) => {
+      other.onWritten = resolve;
+      fixture.open(other).receive(frameOf([{ uid: BigInt(SPARE_SECTION * fixture.store.geometry.uidsPerSection) }]));
+    });
+    expect(shown(other.replies[0]!)[0]).to.be.a('bigint');
+  };
+  afterEach(async () => {
+    stream.drain();
+    await expectRecovery(fixture, goodFrame);
+    expect(fixture.bugs).to.deep.equal([]);
+    expect(fixture.fatal).to.deep.equal([]);
+    fixture.node.stop();
   });
   const send = (ops: readonly Op[], options: FrameOptions = {}): void => stream.receive(frameOf(ops, options));
   const answers = () => stream.replies.splice(0).map((reply) => ({ id: reply.id, ...shown(reply) }));
@@ -54,7 +67,7 @@ describe('Exchange', () => {
       expect(only()).to.deep.equal({ id: 9, 0: 1n, 1: 1n, 2: 2n, 3: 2n });
       send([{ uid: 5n, floor: 2n }, { uid: 1_005n }, { uid: 999n }, { uid: 1_005n, count: 0, floor: 11n }], { id: 9 });
       expect(only()).to.deep.equal({ id: 9, 0: 3n, 1: 11n, 2: 1n, 3: 11n });
-      expect(stage.node.handedOutCount).to.equal(15);
+      expect(fixture.node.handedOutCount).to.equal(15);
     });
 
     it('has operations that fail alone, each for its reason', () => {
@@ -88,7 +101,7 @@ describe('Exchange', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 1n, ...refused, 10: 2n });
       for (const { error } of reply!.errors) {
         expect(error.definite).to.equal(true);
-        expect(error.routingVersion?.value).to.equal(BigInt(stage.version.value));
+        expect(error.routingVersion?.value).to.equal(BigInt(fixture.version.value));
       }
       expect(reply!.errors.find(({ place }) => place === 7)?.error).to.include({ redirectId: 'b', redirectAddress: 'b:1' });
     });
@@ -96,15 +109,15 @@ describe('Exchange', () => {
     it('whose floor is above the counter raises the alarm, and no other operation of it fails', () => {
       send([{ uid: 5n }, { uid: 5n, floor: 7n }, { uid: 5n, floor: 1n }, { uid: 6n, count: 0, floor: 1n }]);
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 'UNAVAILABLE', 2: 2n, 3: 'UNAVAILABLE' });
-      expect(stage.events.map(({ type }) => type)).to.include('floorAboveCurrent');
+      expect(fixture.events.map(({ type }) => type)).to.include('floorAboveCurrent');
     });
 
     it('says which of its answers are an upper bound', async () => {
-      stage.node.stop();
-      stage = new ExchangeStage();
-      stage.store.assign('b', 0);
-      await stage.start();
-      stream = stage.open();
+      fixture.node.stop();
+      fixture = new ExchangeFixture();
+      fixture.store.assign('b', 0);
+      await fixture.start();
+      stream = fixture.open();
       send([
         { uid: 5n, count: 0 },
         { uid: 6n, count: 1 },
@@ -117,10 +130,10 @@ describe('Exchange', () => {
     it('says the epoch of each answer, once when it is the same', async () => {
       send([{ uid: 5n }, { uid: 1_005n }]);
       expect([stream.replies[0]?.epoch, stream.replies[0]?.epochs]).to.deep.equal([1, undefined]);
-      stage.store.assign('b', 1);
-      stage.store.push();
-      stage.store.assign('a', 1);
-      stage.store.push();
+      fixture.store.assign('b', 1);
+      fixture.store.push();
+      fixture.store.assign('a', 1);
+      fixture.store.push();
       send([{ uid: 9_999n }, { uid: 5n }, { uid: 1_005n }, { uid: 6n }, { uid: 2_500n }]);
       const { epochs } = stream.replies[1]!;
       expect([0, 1, 2, 3, 4].map((at) => epochs!.big(at))).to.deep.equal([1n, 1n, 3n, 1n, 0n]);
@@ -128,10 +141,10 @@ describe('Exchange', () => {
 
     it('brings the table to a caller whose own is older, and what changed since to one who had it', () => {
       send([{ uid: 5n }]);
-      send([{ uid: 5n }], { routingVersion: stage.version });
-      const before = stage.version;
-      stage.store.assign('a', 3);
-      stage.store.push();
+      send([{ uid: 5n }], { routingVersion: fixture.version });
+      const before = fixture.version;
+      fixture.store.assign('a', 3);
+      fixture.store.push();
       send([{ uid: 5n }], { routingVersion: before });
       const routes = stream.replies.map(({ routing, routingDelta }) => [routing !== undefined, routingDelta !== undefined]);
       expect(routes).to.deep.equal([
@@ -143,8 +156,8 @@ describe('Exchange', () => {
 
     it('brings no table that its stream has brought before, whatever it says of its own', () => {
       for (let sent = 0; sent < 3; sent++) send([{ uid: 5n }]);
-      stage.store.assign('a', 3);
-      stage.store.push();
+      fixture.store.assign('a', 3);
+      fixture.store.push();
       for (let sent = 0; sent < 2; sent++) send([{ uid: 5n }]);
       const routes = stream.replies.map(({ routing, routingDelta }) => [routing !== undefined, routingDelta !== undefined]);
       expect(routes.map(([whole, delta]) => (whole ? 'whole' : delta ? 'delta' : 'none'))).to.deep.equal(['whole', 'none', 'none', 'delta', 'none']);
@@ -157,19 +170,19 @@ describe('Exchange', () => {
         { uid: 6n, count: 7_000 },
       ]);
       expect(stream.replies).to.deep.equal([]);
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(stream.replies.map(shown)).to.deep.equal([{ 0: 1n }, { 1: 1n }]);
       expect(stream.replies.map(({ routing }) => routing !== undefined)).to.deep.equal([true, false]);
     });
 
     it('whose operations take long is served over several turns, and others have theirs between', async () => {
-      const other = stage.open();
+      const other = fixture.open();
       send([...repeat({ uid: 9_999n }, 100), ...repeat({ uid: 5n }, 2)]);
       send([{ uid: 5n }], { id: 2 });
       other.receive(frameOf([{ uid: 6n }]));
       expect(shown(other.replies[0]!)).to.deep.equal({ 0: 1n });
       expect([stream.replies.map(({ opCount }) => opCount), stream.isPaused, stream.heldCount]).to.deep.equal([[SLOW_OPS_PER_TURN], true, 1]);
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(stream.replies.map(({ id, opCount }) => [id, opCount])).to.deep.equal([
         [1, SLOW_OPS_PER_TURN],
         [1, 102 - SLOW_OPS_PER_TURN],
@@ -183,8 +196,8 @@ describe('Exchange', () => {
     it('reads the clock and asks for the lease once, however many operations it has', () => {
       send([{ uid: 5n }]);
       let readCount = 0;
-      const now = stage.clock.now.bind(stage.clock);
-      stage.clock.now = () => {
+      const now = fixture.clock.now.bind(fixture.clock);
+      fixture.clock.now = () => {
         readCount += 1;
         return now();
       };
@@ -197,38 +210,38 @@ describe('Exchange', () => {
     it('is asked for with each frame, on a clock read after it came: past it every operation is refused', () => {
       send([{ uid: 5n }]);
       answers();
-      stage.clock.flushDeferred();
+      fixture.clock.flushDeferred();
       // No timer fires: a process that was stopped and reads its sockets first.
-      stage.clock.stall(3_000);
+      fixture.clock.stall(3_000);
       send([{ uid: 5n }, { uid: 5n, count: 0 }, { uid: 2_500n }]);
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE', 1: 'UNAVAILABLE', 2: 'UNAVAILABLE' });
-      expect(stage.node.handedOutCount).to.equal(1);
+      expect(fixture.node.handedOutCount).to.equal(1);
     });
 
     it('is asked for again after a wait: what it ended in between is not served', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send([{ uid: 5n, count: 500 }], { timeoutMs: 9_000 });
-      await stage.clock.settle();
-      stage.store.failures.set('renew', new SeqError('TIMEOUT', 'no answer'));
-      stage.clock.stall(3_000);
-      stage.store.deliver('raise');
-      await stage.clock.settle();
+      await fixture.clock.settle();
+      fixture.store.failures.set('renew', new SeqError('TIMEOUT', 'no answer'));
+      fixture.clock.stall(3_000);
+      fixture.store.deliver('raise');
+      await fixture.clock.settle();
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE' });
-      expect(stage.node.handedOutCount).to.equal(0);
+      expect(fixture.node.handedOutCount).to.equal(0);
     });
 
     it('is asked for again when a frame goes on in a later turn', async () => {
       send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 5n }]);
-      stage.clock.stall(3_000);
-      await stage.clock.settle();
+      fixture.clock.stall(3_000);
+      await fixture.clock.settle();
       expect(stream.replies.slice(1).map(shown)).to.deep.equal([{ [SLOW_OPS_PER_TURN]: 'UNAVAILABLE' }]);
-      expect(stage.node.handedOutCount).to.equal(0);
+      expect(fixture.node.handedOutCount).to.equal(0);
     });
 
     it('of a stopped AllocSvr refuses every operation', () => {
       send([{ uid: 5n }]);
       answers();
-      stage.node.stop();
+      fixture.node.stop();
       send([{ uid: 5n }, { uid: 6n }]);
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE', 1: 'UNAVAILABLE' });
     });
@@ -236,29 +249,29 @@ describe('Exchange', () => {
 
   describe('operations that wait', () => {
     it('are answered when the raise is committed, all others at once', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send([{ uid: 5n, count: 500 }, { uid: 6n }, { uid: 1_005n, count: 500 }, { uid: 7n }]);
       expect(only()).to.deep.equal({ id: 1, 1: 1n, 3: 1n });
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(stream.replies).to.deep.equal([]);
-      stage.store.deliver('raise');
-      await stage.clock.settle();
+      fixture.store.deliver('raise');
+      await fixture.clock.settle();
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 2: 1n });
     });
 
     it('of one section that settle together share one reply, and keep their order', async () => {
       send([{ uid: 5n, count: 50_000 }, ...repeat({ uid: 6n, count: 150 }, 60), { uid: 1_005n, count: 150 }]);
-      await stage.clock.settle();
+      await fixture.clock.settle();
       const whole = Object.fromEntries(Array.from({ length: 60 }, (_, at) => [at + 1, BigInt(at * 150 + 1)]));
       expect(only()).to.deep.equal({ id: 1, 0: 1n, ...whole, 61: 1n });
     });
 
     it('fail by the deadline of their frame, all of a section together', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send(repeat({ uid: 5n, count: 200 }, 50), { timeoutMs: 300 });
-      await stage.clock.elapse(299);
+      await fixture.clock.elapse(299);
       expect(stream.replies).to.deep.equal([]);
-      await stage.clock.elapse(1);
+      await fixture.clock.elapse(1);
       expect(Object.values(shown(stream.replies[0]!))).to.deep.equal(Array(50).fill('TIMEOUT'));
       expect(stream.replies[0]!.errors.every(({ error }) => error.definite)).to.equal(true);
     });
@@ -268,41 +281,41 @@ describe('Exchange', () => {
       ['ten seconds, whatever the frame says', 2 ** 32 - 1, 10_000],
     ] as const) {
       it(`wait ${what}`, async () => {
-        stage.store.held.add('raise');
+        fixture.store.held.add('raise');
         send([{ uid: 5n, count: 200 }], { timeoutMs });
-        await stage.clock.elapse(lastsMs - 1);
+        await fixture.clock.elapse(lastsMs - 1);
         expect(stream.replies).to.deep.equal([]);
-        await stage.clock.elapse(1);
+        await fixture.clock.elapse(1);
         expect(only()).to.deep.equal({ id: 1, 0: 'TIMEOUT' });
       });
     }
 
     it('take nothing for a caller who went away', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send(repeat({ uid: 5n, count: 200 }, 5));
-      await stage.clock.settle();
+      await fixture.clock.settle();
       stream.cancel();
-      stage.store.deliver('raise');
-      await stage.clock.settle();
-      expect([stage.node.handedOutCount, stream.replies]).to.deep.equal([0, []]);
-      expect(stage.service.exchangeFigures.streamCount).to.equal(0);
+      fixture.store.deliver('raise');
+      await fixture.clock.settle();
+      expect([fixture.node.handedOutCount, stream.replies]).to.deep.equal([0, []]);
+      expect(fixture.service.exchangeStats.streamCount).to.equal(0);
     });
 
     it('are bounded over all streams: the rest is told to come back', async () => {
-      stage.store.held.add('raise');
-      const frameCount = Math.ceil(LATE_OPS_MAX / FULL);
+      fixture.store.held.add('raise');
+      const frameCount = Math.ceil(PENDING_OPS_MAX / FULL);
       const streams = Array.from({ length: frameCount }, (_, id) => {
-        stream = stage.open();
+        stream = fixture.open();
         send(repeat({ uid: 5n, count: 200 }, FULL), { id });
         return stream;
       });
-      await stage.clock.settle();
+      await fixture.clock.settle();
       const told = streams.flatMap(({ replies }) => replies.flatMap((reply) => Object.values(shown(reply))));
-      expect(told).to.deep.equal(Array(frameCount * FULL - LATE_OPS_MAX).fill('RESOURCE_EXHAUSTED'));
+      expect(told).to.deep.equal(Array(frameCount * FULL - PENDING_OPS_MAX).fill('RESOURCE_EXHAUSTED'));
       stream.replies.splice(0);
       send([{ uid: 5n }], { id: 9_999, strict: true });
       expect(only()).to.deep.equal({ id: 9_999, 0: 'RESOURCE_EXHAUSTED' });
-      await stage.clock.elapse(1_000);
+      await fixture.clock.elapse(1_000);
       // All is over, so there is room again.
       stream.replies.splice(0);
       send([{ uid: 5n, count: 200 }], { id: 3 });
@@ -312,17 +325,17 @@ describe('Exchange', () => {
     it('for a section that was sealed for its successor are told where it went, all others at once', async () => {
       send([{ uid: 5n }]);
       answers();
-      stage.store.planMove(0);
-      stage.store.push();
-      stage.store.held.add('release');
+      fixture.store.planMove(0);
+      fixture.store.push();
+      fixture.store.held.add('release');
       const copied = { section: 0 as SectionId, epoch: 1 as Epoch, has: new Map() };
-      await stage.node.source.pull({ allocId: 'b' as AllocId, sections: [copied] }, { write: () => Promise.resolve(), isCancelled: () => false });
+      await fixture.node.sender.pull({ allocId: 'b' as AllocId, sections: [copied] }, { write: () => Promise.resolve(), isCancelled: () => false });
       send([{ uid: 5n }, { uid: 1_005n }, { uid: 6n, count: 0 }], { timeoutMs: 5_000 });
       expect(only()).to.deep.equal({ id: 1, 1: 1n });
-      stage.store.deliver('release');
-      await stage.clock.elapse(500);
+      fixture.store.deliver('release');
+      await fixture.clock.elapse(500);
       expect(only()).to.deep.equal({ id: 1, 0: 'NOT_OWNER', 2: 'NOT_OWNER' });
-      expect(stage.node.handedOutCount).to.equal(2);
+      expect(fixture.node.handedOutCount).to.equal(2);
     });
   });
 
@@ -330,16 +343,16 @@ describe('Exchange', () => {
     for (const isStrict of [false, true]) {
       it(`rests on one round that begins after it came, for all its sections${isStrict ? ', also when only the AllocSvr says so' : ''}`, async () => {
         if (isStrict) {
-          stage.node.stop();
+          fixture.node.stop();
           await begin({ isStrict });
         }
-        stage.store.held.add('confirm');
+        fixture.store.held.add('confirm');
         send([{ uid: 5n }, { uid: 1_005n }, { uid: 5n, count: 0 }, { uid: 9_999n }, { uid: 2_500n }], { strict: !isStrict });
-        await stage.clock.settle();
+        await fixture.clock.settle();
         expect(stream.replies).to.deep.equal([]);
-        expect(stage.store.confirms.map((sections) => sections.map(({ section }) => section))).to.deep.equal([[0, 1]]);
-        stage.store.deliver('confirm');
-        await stage.clock.settle();
+        expect(fixture.store.confirms.map((sections) => sections.map(({ section }) => section))).to.deep.equal([[0, 1]]);
+        fixture.store.deliver('confirm');
+        await fixture.clock.settle();
         expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 1n, 2: 1n, 3: 'INVALID_ARGUMENT', 4: 'NOT_OWNER' });
       });
     }
@@ -347,59 +360,59 @@ describe('Exchange', () => {
     it('takes nothing from an epoch that was not the one confirmed', async () => {
       send([{ uid: 5n }, { uid: 1_005n }]);
       answers();
-      stage.store.held.add('confirm');
+      fixture.store.held.add('confirm');
       send([{ uid: 5n }, { uid: 1_005n }], { strict: true });
-      await stage.clock.settle();
-      stage.store.assign('b', 0);
-      stage.store.push();
-      stage.store.assign('a', 0);
-      stage.store.push();
+      await fixture.clock.settle();
+      fixture.store.assign('b', 0);
+      fixture.store.push();
+      fixture.store.assign('a', 0);
+      fixture.store.push();
       // Another frame opens the new epoch, so that there is something to take from.
       send([{ uid: 5n }, { uid: 5n }], { id: 2 });
       answers();
-      stage.store.deliver('confirm');
-      await stage.clock.settle();
+      fixture.store.deliver('confirm');
+      await fixture.clock.settle();
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE', 1: 2n });
     });
 
     it('leaves its room to others when its caller went away before the round was over', async () => {
       const most = repeat({ uid: 5n }, FULL);
-      stage.store.held.add('confirm');
-      const streams = Array.from({ length: Math.floor(LATE_OPS_MAX / FULL) }, () => {
-        stream = stage.open();
+      fixture.store.held.add('confirm');
+      const streams = Array.from({ length: Math.floor(PENDING_OPS_MAX / FULL) }, () => {
+        stream = fixture.open();
         send(most, { strict: true });
         return stream;
       });
-      await stage.clock.settle();
+      await fixture.clock.settle();
       for (const each of streams) each.cancel();
-      stage.store.held.clear();
-      stage.store.deliver('confirm');
-      await stage.clock.settle();
-      stream = stage.open();
+      fixture.store.held.clear();
+      fixture.store.deliver('confirm');
+      await fixture.clock.settle();
+      stream = fixture.open();
       send(most, { strict: true });
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(shown(stream.replies[0]!)[0]).to.equal(1n);
     });
 
     it('takes nothing when the round fails or the lease ended meanwhile', async () => {
-      stage.store.failures.set('confirm', new SeqError('UNAVAILABLE', 'no quorum'));
+      fixture.store.failures.set('confirm', new SeqError('UNAVAILABLE', 'no quorum'));
       send([{ uid: 5n }, { uid: 9_999n }], { strict: true });
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE', 1: 'UNAVAILABLE' });
-      stage.store.failures.clear();
-      stage.store.held.add('confirm');
+      fixture.store.failures.clear();
+      fixture.store.held.add('confirm');
       send([{ uid: 5n }], { strict: true, timeoutMs: 9_000 });
-      await stage.clock.settle();
-      stage.clock.stall(3_000);
-      stage.store.deliver('confirm');
-      await stage.clock.settle();
+      await fixture.clock.settle();
+      fixture.clock.stall(3_000);
+      fixture.store.deliver('confirm');
+      await fixture.clock.settle();
       expect(only()).to.deep.equal({ id: 1, 0: 'UNAVAILABLE' });
-      expect(stage.node.handedOutCount).to.equal(0);
+      expect(fixture.node.handedOutCount).to.equal(0);
     });
 
     it('waits for a raise as any other', async () => {
       send([{ uid: 5n, count: 500 }, { uid: 6n }], { strict: true });
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(answers()).to.deep.equal([
         { id: 1, 1: 1n },
         { id: 1, 0: 1n },
@@ -409,21 +422,21 @@ describe('Exchange', () => {
 
   describe('a caller who has heard of a newer table', () => {
     it('waits for it with the whole frame, and is answered by it', async () => {
-      const { generation, value } = stage.version;
+      const { generation, value } = fixture.version;
       send([{ uid: 5n }, { uid: 3_500n }], { heardVersion: { generation, value: value + 1 } });
       expect(stream.replies).to.deep.equal([]);
-      stage.store.assign('a', 3);
-      stage.store.push();
-      await stage.clock.settle();
+      fixture.store.assign('a', 3);
+      fixture.store.push();
+      await fixture.clock.settle();
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 1n });
     });
 
     it('is answered by the table there is after 100 ms', async () => {
-      const { generation, value } = stage.version;
+      const { generation, value } = fixture.version;
       send([{ uid: 5n }, { uid: 3_500n }], { heardVersion: { generation, value: value + 1 } });
-      await stage.clock.elapse(99);
+      await fixture.clock.elapse(99);
       expect(stream.replies).to.deep.equal([]);
-      await stage.clock.elapse(1);
+      await fixture.clock.elapse(1);
       expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 'UNAVAILABLE' });
     });
   });
@@ -432,13 +445,13 @@ describe('Exchange', () => {
     const late = { uid: 5n, count: 200 };
 
     it('is not read while the most frames that may are under way, and read on when one is over', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       for (let id = 0; id < FRAMES_PENDING_MAX + 3; id++) send([late], { id });
       expect([stream.isPaused, stream.heldCount]).to.deep.equal([true, 3]);
-      await stage.clock.elapse(999);
-      stage.store.deliver('raise');
-      stage.store.held.clear();
-      await stage.clock.settle();
+      await fixture.clock.elapse(999);
+      fixture.store.deliver('raise');
+      fixture.store.held.clear();
+      await fixture.clock.settle();
       expect([stream.isPaused, stream.heldCount]).to.deep.equal([false, 0]);
       expect(stream.replies.map(({ id }) => id).sort((one, other) => one - other)).to.deep.equal(
         Array.from({ length: FRAMES_PENDING_MAX + 3 }, (_, id) => id),
@@ -454,34 +467,34 @@ describe('Exchange', () => {
     });
 
     it('whose caller does not read is not read on because a frame is over', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send([late], { id: 1 });
       stream.isTaking = false;
       send([{ uid: 6n }], { id: 2 });
-      await stage.clock.settle();
-      stage.store.deliver('raise');
-      await stage.clock.settle();
+      await fixture.clock.settle();
+      fixture.store.deliver('raise');
+      await fixture.clock.settle();
       send([{ uid: 6n }], { id: 3 });
       expect([stream.isPaused, stream.replies.length, stream.heldCount]).to.deep.equal([true, 2, 1]);
     });
 
     it('that its caller has ended ends once all is answered', async () => {
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send([late]);
       stream.receive('end');
-      await stage.clock.settle();
+      await fixture.clock.settle();
       expect(stream.ended).to.equal(undefined);
-      stage.store.deliver('raise');
-      await stage.clock.settle();
+      fixture.store.deliver('raise');
+      await fixture.clock.settle();
       expect([only(), stream.ended]).to.deep.equal([{ id: 1, 0: 1n }, 'well']);
-      const idle = stage.open();
+      const idle = fixture.open();
       idle.receive('end');
       expect(idle.ended).to.equal('well');
-      expect(stage.service.exchangeFigures.streamCount).to.equal(0);
+      expect(fixture.service.exchangeStats.streamCount).to.equal(0);
     });
 
     it('ends when the AllocSvr closes', () => {
-      stage.service.closeStreams();
+      fixture.service.closeStreams();
       expect(stream.ended).to.include({ details: 'this AllocSvr is closing' });
       send([{ uid: 5n }]);
       expect(stream.replies).to.deep.equal([]);
@@ -500,14 +513,14 @@ describe('Exchange', () => {
     ];
     for (const [what, bytes, rule] of bad) {
       it(`ends with the rule when a frame has ${what}, and no other stream does`, () => {
-        const other = stage.open();
+        const other = fixture.open();
         stream.receive(Buffer.from(bytes));
         expect(stream.ended).to.be.an('object').with.property('details').that.includes(rule);
         send([{ uid: 5n }]);
         expect(stream.replies).to.deep.equal([]);
         other.receive(frameOf([{ uid: 5n }]));
         expect(shown(other.replies[0]!)).to.deep.equal({ 0: 1n });
-        expect(stage.service.exchangeFigures.streamCount).to.equal(1);
+        expect(fixture.service.exchangeStats.streamCount).to.equal(1);
       });
     }
 
@@ -518,7 +531,7 @@ describe('Exchange', () => {
         { id: 7, 0: 1n },
         { id: 7, 0: 2n },
       ]);
-      stage.store.held.add('raise');
+      fixture.store.held.add('raise');
       send([late], { id: 7 });
       send([{ uid: 5n }], { id: 7 });
       expect(stream.ended).to.be.an('object').with.property('details').that.includes('frame 7');
@@ -531,16 +544,16 @@ describe('Exchange', () => {
   });
 
   it('counts streams, frames, operations and those that could not be answered at once', async () => {
-    const other = stage.open();
+    const other = fixture.open();
     send([{ uid: 5n }, { uid: 6n }]);
     send([{ uid: 5n, count: 500 }, { uid: 6n }, { uid: 2n ** 64n - 1n }]);
-    const { failedCounts, replies, ...figures } = stage.service.exchangeFigures;
-    expect(figures).to.deep.equal({ streamCount: 2, frameCount: 2, opCount: 5, lateOpCount: 1, overQuotaCount: 0, answeredCount: 4 });
+    const { failedCounts, replies, ...stats } = fixture.service.exchangeStats;
+    expect(stats).to.deep.equal({ streamCount: 2, frameCount: 2, opCount: 5, lateOpCount: 1, overQuotaCount: 0, answeredCount: 4 });
     expect([failedCounts.INVALID_ARGUMENT, failedCounts.NOT_OWNER]).to.deep.equal([1, 0]);
     expect(replies.counts.reduce((sum, count) => sum + count)).to.equal(2);
     other.cancel();
-    expect(stage.service.exchangeFigures.streamCount).to.equal(1);
-    await stage.clock.settle();
+    expect(fixture.service.exchangeStats.streamCount).to.equal(1);
+    await fixture.clock.settle();
   });
 
   describe('a caller with limits', () => {
@@ -554,10 +567,10 @@ describe('Exchange', () => {
       send([{ uid: 5n }], { id: 2 });
       send([{ uid: 5n }], { id: 3 });
       expect(answers()).to.deep.equal([refused(2)]);
-      await stage.clock.elapse(REFUSED_REST_MS);
+      await fixture.clock.elapse(COOLDOWN_MS);
       expect(answers()).to.deep.equal([refused(3)]);
-      expect(stage.service.exchangeFigures.overQuotaCount).to.equal(2);
-      await stage.clock.elapse(1_000);
+      expect(fixture.service.exchangeStats.overQuotaCount).to.equal(2);
+      await fixture.clock.elapse(1_000);
       send([{ uid: 5n }], { id: 4 });
       expect(only()).to.deep.equal({ id: 4, 0: 6n });
     });
@@ -568,23 +581,23 @@ describe('Exchange', () => {
       send(repeat({ uid: 5n }, 512), { id: 2 });
       send([{ uid: 5n }], { id: 3 });
       expect(answers()).to.have.length(2);
-      await stage.clock.elapse(3 * REFUSED_REST_MS - 1);
+      await fixture.clock.elapse(3 * COOLDOWN_MS - 1);
       expect(answers()).to.deep.equal([]);
-      await stage.clock.elapse(1);
+      await fixture.clock.elapse(1);
       expect(answers()).to.deep.equal([refused(3)]);
     });
 
     it('goes on with one stream in a turn after a rest that many were told to take in the same moment', async () => {
       await begin({ limits: LIMITS });
       send(repeat({ uid: 5n }, 5), { id: 1 });
-      const streams = Array.from({ length: 20 }, () => stage.open());
+      const streams = Array.from({ length: 20 }, () => fixture.open());
       for (const one of streams) one.receive(frameOf([{ uid: 5n }], { id: 2 }));
       expect(streams.every(({ isPaused }) => isPaused)).to.equal(true);
-      const defer = stage.clock.defer.bind(stage.clock);
+      const defer = fixture.clock.defer.bind(fixture.clock);
       const counts: number[] = [];
       const count = (): unknown => counts.push(streams.filter(({ isPaused }) => !isPaused).length);
-      stage.clock.defer = (fire) => defer(() => [fire(), count()]);
-      await stage.clock.elapse(REFUSED_REST_MS);
+      fixture.clock.defer = (fire) => defer(() => [fire(), count()]);
+      await fixture.clock.elapse(COOLDOWN_MS);
       expect(counts.filter((most, at) => most !== counts[at - 1])).to.deep.equal(streams.map((_, at) => at + 1));
     });
 
@@ -594,26 +607,28 @@ describe('Exchange', () => {
       answers();
       const second = new FakeStream();
       second.peer = '10.0.0.1:4712';
-      stage.open(second).receive(frameOf([{ uid: 5n }], { id: 2 }));
+      fixture.open(second).receive(frameOf([{ uid: 5n }], { id: 2 }));
       expect(second.replies.map((reply) => ({ id: reply.id, ...shown(reply) }))).to.deep.equal([refused(2)]);
       const stranger = new FakeStream();
       stranger.peer = '10.0.0.2:4711';
-      stage.open(stranger).receive(frameOf([{ uid: 5n }], { id: 3 }));
+      fixture.open(stranger).receive(frameOf([{ uid: 5n }], { id: 3 }));
       expect(stranger.replies.map((reply) => ({ id: reply.id, ...shown(reply) }))).to.deep.equal([{ id: 3, 0: 6n }]);
     });
 
     it('has them by its name wherever it comes from, and another name has its own at the same address', async () => {
       await begin({ limits: LIMITS });
-      const ask = (name: string, peer: string, id: number): object[] => {
+      const request = (name: string, peer: string, id: number): object[] => {
         const from = Object.assign(new FakeStream(), { principal: { role: 'client', name }, peer });
-        stage.open(from).receive(frameOf(repeat({ uid: 5n }, 5), { id }));
+        fixture.open(from).receive(frameOf(repeat({ uid: 5n }, 5), { id }));
         return from.replies.map((reply) => ({ id: reply.id, ...shown(reply) }));
       };
-      expect(ask('alice', '10.0.0.1:1', 1)).to.deep.equal([{ id: 1, 0: 1n, 1: 2n, 2: 3n, 3: 4n, 4: 5n }]);
-      expect(ask('alice', '10.0.0.2:1', 2)[0]).to.include({ 0: 'RESOURCE_EXHAUSTED' });
-      expect(ask('bob', '10.0.0.1:1', 3)).to.deep.equal([{ id: 3, 0: 6n, 1: 7n, 2: 8n, 3: 9n, 4: 10n }]);
-      expect(() => stage.service.charge("client 'alice'", { opCount: 1, numberCount: 1 })).to.throw("client 'alice' may take 4 operations a second");
-      expect(() => stage.service.charge("client 'carol'", { opCount: 1, numberCount: 1 })).to.not.throw();
+      expect(request('alice', '10.0.0.1:1', 1)).to.deep.equal([{ id: 1, 0: 1n, 1: 2n, 2: 3n, 3: 4n, 4: 5n }]);
+      expect(request('alice', '10.0.0.2:1', 2)[0]).to.include({ 0: 'RESOURCE_EXHAUSTED' });
+      expect(request('bob', '10.0.0.1:1', 3)).to.deep.equal([{ id: 3, 0: 6n, 1: 7n, 2: 8n, 3: 9n, 4: 10n }]);
+      expect(() => fixture.service.charge("client 'alice'", { opCount: 1, numberCount: 1 })).to.throw(
+        "client 'alice' may take 4 operations a second",
+      );
+      expect(() => fixture.service.charge("client 'carol'", { opCount: 1, numberCount: 1 })).to.not.throw();
     });
 
     it('does not pay for a gateway, which has counted its callers itself: a node says so, or anybody where nobody is known', async () => {
@@ -626,18 +641,18 @@ describe('Exchange', () => {
       ] as const) {
         const gateway = Object.assign(new FakeStream(), { principal: role === undefined ? undefined : { role, name: 'x' } });
         gateway.metadata.set(COUNTED_HEADER, 'yes');
-        stage.open(gateway).receive(frameOf(repeat({ uid: 5n }, 5), { id: 1 }));
+        fixture.open(gateway).receive(frameOf(repeat({ uid: 5n }, 5), { id: 1 }));
         gateway.receive(frameOf([{ uid: 5n }], { id: 2 }));
         expect(shown(gateway.replies[1]!)[0] !== 'RESOURCE_EXHAUSTED', role).to.equal(isFree);
       }
     });
 
     it('is refused in a frame, too, what would burn a counter, and has few numbers at a time all the same', async () => {
-      stage = new ExchangeStage({ burns: { ...DEFAULT_BURN_LIMITS, rangeMax: FREE_COUNT_MAX } });
+      fixture = new ExchangeFixture({ advanceLimits: { ...DEFAULT_ADVANCE_LIMITS, rangeMax: FREE_COUNT_MAX } });
       // Nothing else is in the way of a long range.
-      stage.store.raiseBy = 100_000n;
-      await stage.start();
-      stream = stage.open();
+      fixture.store.raiseBy = 100_000n;
+      await fixture.start();
+      stream = fixture.open();
       send([{ uid: 5n }]);
       answers();
       send([{ uid: 5n, count: FREE_COUNT_MAX + 1 }, { uid: 5n }], { id: 1 });
@@ -652,7 +667,7 @@ describe('Exchange', () => {
       stream.replies.splice(0);
       send([{ uid: 6n }], { id: 3 });
       expect(answers()).to.deep.equal([refused(3)]);
-      await stage.clock.elapse(1_000);
+      await fixture.clock.elapse(1_000);
       stream.replies.splice(0);
     });
   });

@@ -37,7 +37,7 @@ class Caller {
   }
 
   /** The whole answer of a frame, from one reply or from several. */
-  ask(ops: readonly Op[], options: FrameOptions = {}): Promise<unknown[]> {
+  request(ops: readonly Op[], options: FrameOptions = {}): Promise<unknown[]> {
     return new Promise((resolve) => {
       const answers: Record<number, bigint | string> = {};
       this.#onReply = (reply) => {
@@ -89,12 +89,12 @@ describe('Exchange over gRPC', () => {
 
   it('answers frames, at once and through a raise', async () => {
     const caller = open().read();
-    expect(await caller.ask([{ uid: 5n }, { uid: 5n, count: 10 }, { uid: 2_500n }])).to.deep.equal([1n, 2n, 'UNAVAILABLE']);
-    expect(await caller.ask([{ uid: 5n, count: 1_000 }, { uid: 5n, count: 0 }, { uid: 6n }])).to.deep.equal([12n, 11n, 1n]);
-    expect(await caller.ask([{ uid: 5n }], { strict: true })).to.deep.equal([1_012n]);
+    expect(await caller.request([{ uid: 5n }, { uid: 5n, count: 10 }, { uid: 2_500n }])).to.deep.equal([1n, 2n, 'UNAVAILABLE']);
+    expect(await caller.request([{ uid: 5n, count: 1_000 }, { uid: 5n, count: 0 }, { uid: 6n }])).to.deep.equal([12n, 11n, 1n]);
+    expect(await caller.request([{ uid: 5n }], { strict: true })).to.deep.equal([1_012n]);
     caller.stream.end();
     expect(await caller.ended).to.equal('well');
-    expect(alloc.exchangeFigures).to.deep.include({ streamCount: 0, frameCount: 3, opCount: 7, lateOpCount: 1 });
+    expect(alloc.exchangeStats).to.deep.include({ streamCount: 0, frameCount: 3, opCount: 7, lateOpCount: 1 });
   });
 
   it('holds for a client who never reads no more than its replies that fit the connection, and others go on', async () => {
@@ -102,18 +102,18 @@ describe('Exchange over gRPC', () => {
     const sent = 2_000;
     const abuser = open().read();
     // Only who has begun to read, and stops, holds a connection of grpc-js up.
-    await abuser.ask([{ uid: 5n }]);
+    await abuser.request([{ uid: 5n }]);
     abuser.stream.pause();
     const ops = Array.from({ length: OPS_PER_FRAME_MAX }, (_, at): Op => ({ uid: BigInt(at) }));
     for (let id = 0; id < sent; id++) abuser.stream.write(frameOf(ops, { id }));
     const other = open().read();
     let before = -1;
     // Until nothing more of it is read while others are served.
-    while (before !== alloc.exchangeFigures.opCount) {
-      before = alloc.exchangeFigures.opCount + 500;
-      for (let call = 0; call < 500; call++) expect(await other.ask([{ uid: 1_000n }])).to.have.length(1);
+    while (before !== alloc.exchangeStats.opCount) {
+      before = alloc.exchangeStats.opCount + 500;
+      for (let call = 0; call < 500; call++) expect(await other.request([{ uid: 1_000n }])).to.have.length(1);
     }
-    expect(alloc.exchangeFigures.opCount).to.be.below((sent / 10) * OPS_PER_FRAME_MAX);
+    expect(alloc.exchangeStats.opCount).to.be.below((sent / 10) * OPS_PER_FRAME_MAX);
   });
 
   for (const [what, bytes, rule] of [
@@ -125,19 +125,19 @@ describe('Exchange over gRPC', () => {
   ] as const) {
     it(`ends the stream of who sends ${what} with a typed error, and no other`, async () => {
       const [abuser, other] = [open().read(), open().read()];
-      expect(await other.ask([{ uid: 5n }])).to.deep.equal([1n]);
+      expect(await other.request([{ uid: 5n }])).to.deep.equal([1n]);
       abuser.stream.write(bytes);
       const error = await abuser.ended;
       expect(error).to.be.an.instanceOf(SeqError);
       expect((error as SeqError).code).to.be.oneOf(['INVALID_ARGUMENT', 'PROTOCOL', 'RESOURCE_EXHAUSTED']);
       expect((error as SeqError).message).to.include(rule);
-      expect(await other.ask([{ uid: 5n }])).to.deep.equal([2n]);
+      expect(await other.request([{ uid: 5n }])).to.deep.equal([2n]);
     });
   }
 
   it('ends open streams at once on a clean stop', async () => {
     const caller = open().read();
-    expect(await caller.ask([{ uid: 5n }])).to.deep.equal([1n]);
+    expect(await caller.request([{ uid: 5n }])).to.deep.equal([1n]);
     const stopped = alloc.drainAndStop();
     expect(await caller.ended)
       .to.be.an.instanceOf(SeqError)

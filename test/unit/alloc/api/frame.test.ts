@@ -1,12 +1,12 @@
 import { expect } from 'chai';
 import { FrameServer } from '../../../../src/alloc/api/frame.js';
-import type { Ask } from '../../../../src/alloc/types.js';
+import type { AllocationRequest } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { type Geometry, locate } from '../../../../src/model/geometry.js';
 import { parseUid } from '../../../../src/model/ids.js';
 import { decodeOpsFrame, decodeOpsReply } from '../../../../src/rpc/codec/exchange.js';
 import { SeededRandom } from '../../seeded-random.js';
-import { ExchangeStage, frameOf, type Op, shown } from './exchange-fixture.js';
+import { ExchangeFixture, frameOf, type Op, shown } from './exchange-fixture.js';
 
 const GEOMETRIES: readonly [string, Geometry][] = [
   ['from 0', { firstUid: 0n, lastUid: 3_999n, uidsPerSection: 1_000 }],
@@ -21,43 +21,43 @@ describe('FrameServer', () => {
   for (const [where, geometry] of GEOMETRIES) {
     for (const base of [0n, 2n ** 32n - 150n, 2n ** 40n, 2n ** 63n - 1_000n]) {
       it(`answers as unary calls are answered: uids ${where}, counters from ${base}`, async () => {
-        const [stage, twin] = [await stageAt(geometry, base), await stageAt(geometry, base)];
-        const server = new FrameServer(stage.node);
+        const [fixture, twin] = [await stageAt(geometry, base), await stageAt(geometry, base)];
+        const server = new FrameServer(fixture.node);
         const random = new SeededRandom(Number(base % 1_000n) + where.length);
         let answerCount = 0;
         for (let round = 0; round < FRAMES; round++) {
           const ops = Array.from({ length: 1 + random.below(20) }, () => randomOp(random, geometry, base));
           const frame = decodeOpsFrame(frameOf(ops, { id: round }));
-          const waiting = server.serve(frame, { now: stage.clock.now() });
+          const waiting = server.serve(frame, { now: fixture.clock.now() });
           const expected = ops.map((op) => unary(twin, op));
           const waitingPlaces = expected.flatMap((answer, place) => (answer === 'waits' ? [place] : []));
-          expect(waiting.map(({ place }) => place)).to.deep.equal(waitingPlaces);
-          server.left(waiting.length);
+          expect(waiting.map(({ index }) => index)).to.deep.equal(waitingPlaces);
+          server.removePending(waiting.length);
           const told = Object.fromEntries(expected.flatMap((answer, place) => (answer === 'waits' ? [] : [[place, answer]])));
-          const reply = server.draft.answerCount === 0 ? {} : shown(decodeOpsReply(server.draft.encode({ id: round, opCount: ops.length })));
+          const reply = server.reply.answerCount === 0 ? {} : shown(decodeOpsReply(server.reply.encode({ id: round, opCount: ops.length })));
           expect(reply).to.deep.equal(told);
           answerCount += Object.values(told).filter((answer) => typeof answer === 'bigint').length;
-          expect(stage.node.handedOutCount).to.equal(twin.node.handedOutCount);
-          if (round % 10 === 9) await Promise.all([stage.clock.elapse(100), twin.clock.elapse(100)]);
+          expect(fixture.node.handedOutCount).to.equal(twin.node.handedOutCount);
+          if (round % 10 === 9) await Promise.all([fixture.clock.elapse(100), twin.clock.elapse(100)]);
         }
         expect(answerCount).to.be.above(FRAMES);
         for (const section of [0, 1]) {
-          const [one, other] = [stage, twin].map(({ node }) => [...node.opened].find((allocator) => Number(allocator.section) === section));
+          const [one, other] = [fixture, twin].map(({ node }) => [...node.opened].find((allocator) => Number(allocator.section) === section));
           expect([one?.trueMax, one?.callCount, one?.maxSeq]).to.deep.equal([other?.trueMax, other?.callCount, other?.maxSeq]);
         }
-        stage.node.stop();
+        fixture.node.stop();
         twin.node.stop();
       });
     }
   }
 });
 
-async function stageAt(geometry: Geometry, base: bigint): Promise<ExchangeStage> {
-  const stage = new ExchangeStage();
-  Object.assign(stage.store, { geometry });
-  for (const section of stage.store.sections) section.maxSeq = base;
-  await stage.start();
-  return stage;
+async function stageAt(geometry: Geometry, base: bigint): Promise<ExchangeFixture> {
+  const fixture = new ExchangeFixture();
+  Object.assign(fixture.store, { geometry });
+  for (const section of fixture.store.sections) section.maxSeq = base;
+  await fixture.start();
+  return fixture;
 }
 
 function randomOp(random: SeededRandom, { firstUid, lastUid }: Geometry, base: bigint): Op {
@@ -72,12 +72,12 @@ function randomOp(random: SeededRandom, { firstUid, lastUid }: Geometry, base: b
 }
 
 /** What a call alone says of it, as `shown` shows it. */
-function unary({ node, clock }: ExchangeStage, { uid, count = 1, floor = 0n }: Op): bigint | string {
+function unary({ node, clock }: ExchangeFixture, { uid, count = 1, floor = 0n }: Op): bigint | string {
   try {
     if (count > 1_000_000 || floor >= 2n ** 63n) return 'INVALID_ARGUMENT';
-    const ask: Ask = { ...locate(node.geometry, parseUid(uid)), count, floor };
-    if (count !== 0) return node.tryNext(ask, clock.now())?.first ?? 'waits';
-    const current = node.tryCurrent(ask, clock.now());
+    const request: AllocationRequest = { ...locate(node.geometry, parseUid(uid)), count, floor };
+    if (count !== 0) return node.tryNext(request, clock.now())?.first ?? 'waits';
+    const current = node.tryCurrent(request, clock.now());
     if (current === undefined) return 'waits';
     return current.exact ? current.seq : `~${current.seq}`;
   } catch (error) {

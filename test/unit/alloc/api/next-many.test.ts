@@ -1,30 +1,31 @@
 import { expect } from 'chai';
-import { BATCH_UIDS_PER_TURN, type Item, nextMany, nextManyInTurns } from '../../../../src/alloc/api/pending-operations.js';
+import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from '../../../../src/alloc/api/pending-operations.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
-import type { Ask } from '../../../../src/alloc/types.js';
+import type { AllocationRequest } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { FairQueue } from '../../../../src/base/scheduler.js';
 import type { AllocId, SectionId, Slot } from '../../../../src/model/ids.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { FakeStore, UNKNOWN } from '../fake-store.js';
+import { expectRecovery } from '../recovery.js';
 
 describe('nextMany', () => {
   let clock: VirtualClock;
   let store: FakeStore;
   let node: AllocNode;
 
-  const ask = (section: number, slot = 0): Ask => ({ section: section as SectionId, slot: slot as Slot, count: 1, floor: 0n });
-  const run = async (...asks: (Ask | SeqError)[]): Promise<(bigint | string)[]> => {
-    const patience = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
-    const items = await nextMany({ node, clock, asks, patience });
+  const request = (section: number, slot = 0): AllocationRequest => ({ section: section as SectionId, slot: slot as Slot, count: 1, floor: 0n });
+  const run = async (...requests: (AllocationRequest | SeqError)[]): Promise<(bigint | string)[]> => {
+    const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
+    const items = await nextMany({ node, clock, requests, context });
     return items.map((item) => (item instanceof SeqError ? item.code : item.first));
   };
 
-  const inPieces = (asks: readonly Ask[]) => ({
-    uidCount: asks.length,
-    asksOf: (from: number, to: number) => asks.slice(from, to),
-    partOf: (items: readonly Item[]) => items,
+  const inPieces = (requests: readonly AllocationRequest[]) => ({
+    uidCount: requests.length,
+    requestsOf: (from: number, to: number) => requests.slice(from, to),
+    partOf: (items: readonly BatchItem[]) => items,
   });
 
   beforeEach(async () => {
@@ -45,24 +46,33 @@ describe('nextMany', () => {
     });
     await node.start({ address: 'a:1' });
   });
-  afterEach(() => node.stop());
+  afterEach(async () => {
+    await expectRecovery({ node, store, clock });
+    node.stop();
+  });
 
   it('answers in the order asked, a number each time a uid repeats', async () => {
-    expect(await run(ask(0), ask(1), ask(0), ask(0, 7), ask(0))).to.deep.equal([1n, 1n, 2n, 1n, 3n]);
+    expect(await run(request(0), request(1), request(0), request(0, 7), request(0))).to.deep.equal([1n, 1n, 2n, 1n, 3n]);
   });
 
   it('answers at once when no window is empty', () => {
-    expect(nextMany({ node, clock, asks: [ask(0)], patience: { deadlineMs: 0, isCancelled: () => false } })).to.be.an('array');
+    expect(nextMany({ node, clock, requests: [request(0)], context: { deadlineMs: 0, isCancelled: () => false } })).to.be.an('array');
   });
 
   it('refuses each item by itself', async () => {
     const bad = new SeqError('INVALID_ARGUMENT', 'bad uid');
-    expect(await run(ask(2), bad, ask(0), ask(3), ask(2, 5))).to.deep.equal(['NOT_OWNER', 'INVALID_ARGUMENT', 1n, 'UNAVAILABLE', 'NOT_OWNER']);
+    expect(await run(request(2), bad, request(0), request(3), request(2, 5))).to.deep.equal([
+      'NOT_OWNER',
+      'INVALID_ARGUMENT',
+      1n,
+      'UNAVAILABLE',
+      'NOT_OWNER',
+    ]);
   });
 
   it('waits where windows are empty and keeps the order, one place a section in the queue', async () => {
-    const asks = [...Array.from({ length: 2_000 }, () => ask(0)), ask(1), ask(0, 3)];
-    const pending = run(...asks);
+    const requests = [...Array.from({ length: 2_000 }, () => request(0)), request(1), request(0, 3)];
+    const pending = run(...requests);
     await clock.elapse(10);
     const numbers = await pending;
     expect(numbers.slice(0, 2_000)).to.deep.equal(Array.from({ length: 2_000 }, (_, index) => BigInt(index + 1)));
@@ -70,24 +80,24 @@ describe('nextMany', () => {
   });
 
   it('serves a large batch a piece in a turn, others between them, and keeps its order', async () => {
-    const turns = new FairQueue(clock, { tasksPerTurn: 1 });
-    const patience = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
+    const workQueue = new FairQueue(clock, { tasksPerTurn: 1 });
+    const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
     // Each uid twice in a piece: no window is empty.
-    const asks = Array.from({ length: 2 * BATCH_UIDS_PER_TURN + 1 }, (_, at) => ask(0, at % (BATCH_UIDS_PER_TURN / 2)));
-    const pending = nextManyInTurns({ node, clock, ...inPieces(asks), patience, turns });
-    const other = nextMany({ node, clock, asks: [ask(0)], patience }) as readonly { readonly first: bigint }[];
+    const requests = Array.from({ length: 2 * BATCH_UIDS_PER_TURN + 1 }, (_, at) => request(0, at % (BATCH_UIDS_PER_TURN / 2)));
+    const pending = nextManyInTurns({ node, clock, ...inPieces(requests), context, workQueue });
+    const other = nextMany({ node, clock, requests: [request(0)], context }) as readonly { readonly first: bigint }[];
     expect(other[0]?.first).to.equal(3n);
     await clock.elapse(10);
     const numbers = (await pending).flat().map((item) => (item instanceof SeqError ? item.code : item.first));
-    expect(numbers).to.have.length(asks.length);
+    expect(numbers).to.have.length(requests.length);
     expect([0, 0.5, 1, 1.5, 2].map((piece) => numbers[piece * BATCH_UIDS_PER_TURN])).to.deep.equal([1n, 2n, 4n, 5n, 6n]);
   });
 
   it('leaves the rest of a large batch undone when its caller is gone', async () => {
     let isCancelled = false;
-    const patience = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => isCancelled };
-    const asks = Array.from({ length: 3 * BATCH_UIDS_PER_TURN }, (_, at) => ask(0, at % BATCH_UIDS_PER_TURN));
-    const pending = nextManyInTurns({ node, clock, ...inPieces(asks), patience, turns: new FairQueue(clock, { tasksPerTurn: 1 }) }).catch(
+    const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => isCancelled };
+    const requests = Array.from({ length: 3 * BATCH_UIDS_PER_TURN }, (_, at) => request(0, at % BATCH_UIDS_PER_TURN));
+    const pending = nextManyInTurns({ node, clock, ...inPieces(requests), context, workQueue: new FairQueue(clock, { tasksPerTurn: 1 }) }).catch(
       (error: unknown) => error,
     );
     isCancelled = true;
@@ -99,12 +109,12 @@ describe('nextMany', () => {
   it('is STRICT with one round for all its sections, each of them refused alone', async () => {
     store.failures.set('renew', UNKNOWN);
     store.sections[1]!.owner = 'b';
-    const patience = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
-    const asks = [ask(0), ask(1), ask(0), ask(2), ask(1, 3)];
-    const confirming = node.confirm(new Set(asks.map(({ section }) => section)), patience);
+    const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
+    const requests = [request(0), request(1), request(0), request(2), request(1, 3)];
+    const confirming = node.confirm(new Set(requests.map(({ section }) => section)), context);
     await clock.settle();
     const confirmed = await confirming;
-    const items = await nextMany({ node, clock, asks, patience, confirmed });
+    const items = await nextMany({ node, clock, requests, context, confirmed });
     expect(items.map((item) => (item instanceof SeqError ? item.code : item.first))).to.deep.equal([
       1n,
       'UNAVAILABLE',
@@ -122,7 +132,7 @@ describe('nextMany', () => {
 
   it('refuses what still waits when the lease ends', async () => {
     store.held.add('raise');
-    const pending = run(...Array.from({ length: 102 }, () => ask(0)));
+    const pending = run(...Array.from({ length: 102 }, () => request(0)));
     await clock.settle();
     store.failures.set('renew', UNKNOWN);
     clock.stall(3000);

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { CALLERS_MAX, QUOTA_RETRY_AFTER_MAX_MS, Quotas, quotasOf } from '../../../../src/alloc/api/limits.js';
+import { CALLERS_MAX, RETRY_AFTER_MAX_MS, Quotas, callerQuotas } from '../../../../src/alloc/api/limits.js';
 import { SeqError } from '../../../../src/base/errors.js';
 
 const LIMITS = { operationsPerSecond: 100, numbersPerSecond: 1_000, burstMs: 1_000 };
@@ -25,18 +25,18 @@ describe('Quotas', () => {
   it('counts the numbers of a range, whatever it takes in operations', () => {
     const quota = new Quotas(LIMITS).of('a', 0);
     expect(quota.refusal(1, 0)).to.equal(undefined);
-    quota.took(3_000);
+    quota.chargeNumbers(3_000);
     expect(quota.refusal(1, 0)).to.include({ retryAfterMs: 2_000, message: 'a may take 1000 numbers a second, and has taken more' });
-    quota.took(1_000_000_000);
-    expect(quota.refusal(1, 0)?.retryAfterMs).to.equal(QUOTA_RETRY_AFTER_MAX_MS);
+    quota.chargeNumbers(1_000_000_000);
+    expect(quota.refusal(1, 0)?.retryAfterMs).to.equal(RETRY_AFTER_MAX_MS);
   });
 
   it('limits only what has a limit', () => {
     const quota = new Quotas({ ...LIMITS, operationsPerSecond: 0 }).of('a', 0);
     expect(quota.refusal(1_000_000, 0)).to.equal(undefined);
     expect(quota.refusal(1, 0)).to.equal(undefined);
-    expect(quotasOf({ operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000 })).to.equal(undefined);
-    expect(quotasOf(LIMITS)).to.be.instanceOf(Quotas);
+    expect(callerQuotas({ operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000 })).to.equal(undefined);
+    expect(callerQuotas(LIMITS)).to.be.instanceOf(Quotas);
   });
 
   it('remembers a bounded number of callers, those that came last', () => {

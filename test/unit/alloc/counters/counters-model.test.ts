@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { expect } from 'chai';
-import { ADVANCE_MAX, type CounterPages, SectionCounters, SLOTS_PER_PAGE } from '../../../../src/alloc/counters/counters.js';
+import { ADVANCE_MAX, type CounterPages, SectionCounters } from '../../../../src/alloc/counters/counters.js';
+import { SLOTS_PER_PAGE } from '../../../../src/alloc/counters/page.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
 import { SeededRandom } from '../../seeded-random.js';
 
@@ -51,7 +52,7 @@ class Model {
     return to;
   }
 
-  /** As DESIGN has it: a varint of 7 bits a byte for each distance, without zeros at the end. */
+  /** The canonical form: a varint of 7 bits a byte for each distance, without zeros at the end. */
   bytesOf(page: number): Buffer {
     const bytes: number[] = [];
     let end = 0;
@@ -102,17 +103,17 @@ function outcomeOf<Value>(call: () => Value): Value | string {
 }
 
 /** One life of a section, over several owners; returns how often each kind of step had each kind of outcome. */
-function live(dice: SeededRandom, outcomes: Map<string, number>): void {
-  const uidCount = dice.pick([1, 100, 1024, 1025, 2600]);
-  const base = dice.pick([0n, 1n, 4_000_000_000n, 2n ** 53n - 1n, 2n ** 62n, SEQ_MAX - 1_000n]);
+function live(random: SeededRandom, outcomes: Map<string, number>): void {
+  const uidCount = random.pick([1, 100, 1024, 1025, 2600]);
+  const base = random.pick([0n, 1n, 4_000_000_000n, 2n ** 53n - 1n, 2n ** 62n, SEQ_MAX - 1_000n]);
   let model = new Model({ uidCount, defaultSeq: base, trueMax: base, maxSeq: base + 1_000n });
   let section = new SectionCounters({ uidCount, base: seq(base), maxSeq: seq(model.maxSeq) });
-  const slots = Array.from({ length: 6 }, () => dice.below(uidCount));
+  const slots = Array.from({ length: 6 }, () => random.below(uidCount));
   const note = (step: string, outcome: string | bigint | undefined): void => {
     const key = `${step} ${typeof outcome === 'bigint' ? 'done' : String(outcome)}`;
     outcomes.set(key, (outcomes.get(key) ?? 0) + 1);
   };
-  const count = (): number => dice.pick([1, 1, 2, 900, 2 ** 31, 2 ** 32 - 2, 2 ** 32 - 1, 2 ** 32, 2 ** 40, 2 ** 52]);
+  const count = (): number => random.pick([1, 1, 2, 900, 2 ** 31, 2 ** 32 - 2, 2 ** 32 - 1, 2 ** 32, 2 ** 40, 2 ** 52]);
 
   const steps = {
     next: (slot: number): void => {
@@ -122,10 +123,10 @@ function live(dice: SeededRandom, outcomes: Map<string, number>): void {
       note('next', expected);
     },
     takeAtOnce: (slot: number): void => {
-      const many = dice.pick([1, 2, 50, 2 ** 31]);
+      const many = random.pick([1, 2, 50, 2 ** 31]);
       const current = Number(model.at(slot) - model.defaultSeq);
-      const floor = dice.pick([-1, 0, current - 1, current, current + 1, 2 ** 53]);
-      const last = section.near.take(slot as Slot, many, floor);
+      const floor = random.pick([-1, 0, current - 1, current, current + 1, 2 ** 53]);
+      const last = section.hot.take(slot as Slot, many, floor);
       note('takeAtOnce', last < 0 ? 'left' : 'done');
       if (last < 0) return;
       // Where it answers it says what next() would.
@@ -134,7 +135,7 @@ function live(dice: SeededRandom, outcomes: Map<string, number>): void {
     },
     currentAtOnce: (slot: number): void => {
       const current = model.at(slot) - model.defaultSeq;
-      const told = section.near.current(slot as Slot, -1);
+      const told = section.hot.current(slot as Slot, -1);
       if (told >= 0) expect(BigInt(told)).to.equal(current);
       note('currentAtOnce', told < 0 ? 'left' : 'done');
     },
@@ -143,17 +144,17 @@ function live(dice: SeededRandom, outcomes: Map<string, number>): void {
       expect(section.current(slot as Slot)).to.deep.equal({ seq: value, exact: value > model.defaultSeq || model.defaultSeq === 0n });
     },
     advance: (slot: number): void => {
-      const to = model.at(slot) + dice.pick([-5n, 0n, 1n, 2n ** 31n, 2n ** 32n, ADVANCE_MAX, ADVANCE_MAX + 1n]);
+      const to = model.at(slot) + random.pick([-5n, 0n, 1n, 2n ** 31n, 2n ** 32n, ADVANCE_MAX, ADVANCE_MAX + 1n]);
       const expected = model.advance(slot, to);
       expect(outcomeOf(() => section.advance(slot as Slot, to))).to.equal(expected);
       note('advance', expected);
     },
     raise: (): void => {
-      const to = dice.pick([model.maxSeq - 1n, model.maxSeq + 10_000n, model.trueMax + 2n ** 33n, model.trueMax + 2n ** 54n, SEQ_MAX]);
+      const to = random.pick([model.maxSeq - 1n, model.maxSeq + 10_000n, model.trueMax + 2n ** 33n, model.trueMax + 2n ** 54n, SEQ_MAX]);
       const bounded = to > SEQ_MAX ? SEQ_MAX : to;
       section.raiseTo(seq(bounded));
       if (bounded > model.maxSeq) model.maxSeq = bounded;
-      section.near.limit = section.limitUpTo(model.maxSeq);
+      section.hot.limit = section.limitUpTo(model.maxSeq);
     },
     copy: (): void => {
       for (const page of section.touchedPages()) {
@@ -168,20 +169,20 @@ function live(dice: SeededRandom, outcomes: Map<string, number>): void {
     handOff: (): void => {
       const { defaultSeq, trueMax } = model;
       const former = model;
-      const installed = dice.chance(0.5) ? section : former.pagesToInstall();
+      const installed = random.chance(0.5) ? section : former.pagesToInstall();
       model = new Model({ uidCount, defaultSeq, trueMax, maxSeq: trueMax + (SEQ_MAX - trueMax > 5_000n ? 5_000n : SEQ_MAX - trueMax) });
       for (const [slot, value] of former.values) model.values.set(slot, value);
       for (const page of former.pages) model.pages.add(page);
       section = new SectionCounters({ uidCount, base: seq(trueMax), maxSeq: seq(model.maxSeq), installed });
-      section.near.limit = section.limitUpTo(model.maxSeq);
+      section.hot.limit = section.limitUpTo(model.maxSeq);
     },
   } satisfies Record<string, (slot: number) => void>;
   const names = Object.keys(steps) as (keyof typeof steps)[];
   const likely = ['next', 'takeAtOnce', 'takeAtOnce', 'advance', 'current'] as const;
 
   for (let step = 0; step < 120; step++) {
-    const slot = dice.pick(slots);
-    steps[dice.chance(0.6) ? dice.pick(likely) : dice.pick(names)](slot);
+    const slot = random.pick(slots);
+    steps[random.chance(0.6) ? random.pick(likely) : random.pick(names)](slot);
     expect([section.trueMax, section.maxSeq, section.residentUidCount]).to.deep.equal([
       model.trueMax,
       model.maxSeq,
@@ -227,19 +228,19 @@ describe('SectionCounters beside a model of bigints', () => {
         expect([section.digest(), section.trueMax]).to.deep.equal([model.digest(), model.trueMax]);
       }
       expect(section.current(3 as Slot).seq).to.equal(edge === SEQ_MAX ? SEQ_MAX : edge + 2n);
-      section.near.limit = section.limitUpTo(SEQ_MAX);
-      expect(section.near.take(3 as Slot, 1, -1), 'its page is no longer one of 4 bytes').to.be.below(0);
-      expect(section.near.take(4 as Slot, 1, -1), 'nor are its neighbours').to.be.below(0);
+      section.hot.limit = section.limitUpTo(SEQ_MAX);
+      expect(section.hot.take(3 as Slot, 1, -1), 'its page is no longer one of 4 bytes').to.be.below(0);
+      expect(section.hot.take(4 as Slot, 1, -1), 'nor are its neighbours').to.be.below(0);
       section.next(1024 as Slot, 1);
-      expect(section.near.take(1024 as Slot, 1, -1), 'the next page is').to.equal(11);
+      expect(section.hot.take(1024 as Slot, 1, -1), 'the next page is').to.equal(11);
     });
   }
 
   it('refuse a slot outside the section at once as well, though its page is touched', () => {
     const section = new SectionCounters({ uidCount: 100, base: seq(0n), maxSeq: seq(1_000n) });
     section.next(99 as Slot, 1);
-    section.near.limit = section.limitUpTo(1_000n);
-    expect([99, 100, 1023, 1024, -1].map((slot) => section.near.take(slot as Slot, 1, -1))).to.deep.equal([2, -1, -1, -1, -1]);
+    section.hot.limit = section.limitUpTo(1_000n);
+    expect([99, 100, 1023, 1024, -1].map((slot) => section.hot.take(slot as Slot, 1, -1))).to.deep.equal([2, -1, -1, -1, -1]);
     expect(section.trueMax).to.equal(2n);
   });
 });

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import { SectionCounters, SLOTS_PER_PAGE } from '../../../../src/alloc/counters/counters.js';
+import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
+import { SLOTS_PER_PAGE } from '../../../../src/alloc/counters/page.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
 import { SeededRandom } from '../../seeded-random.js';
 
@@ -117,7 +118,7 @@ describe('SectionCounters', () => {
   });
 
   describe('at once', () => {
-    const takeAtOnce = ({ near }: SectionCounters, at: Slot, count: number, floor: number, limit: number): number => {
+    const takeAtOnce = ({ hot: near }: SectionCounters, at: Slot, count: number, floor: number, limit: number): number => {
       near.limit = limit;
       return near.take(at, count, floor);
     };
@@ -142,7 +143,7 @@ describe('SectionCounters', () => {
             expect(fast.next(at, count)).to.equal(slow.next(at, count));
           }
           expect([fast.trueMax, fast.digest()]).to.deep.equal([slow.trueMax, slow.digest()]);
-          const distance = fast.near.current(at, 0);
+          const distance = fast.hot.current(at, 0);
           const { seq: told, exact } = slow.current(at);
           expect(distance >= 0 ? [base + BigInt(distance), true] : [told, exact && told > base]).to.deep.equal([told, distance >= 0]);
         }
@@ -161,7 +162,7 @@ describe('SectionCounters', () => {
       expect(takeAtOnce(section, slot(0), 86, -1, limit), 'past the limit').to.be.below(0);
       expect(takeAtOnce(section, slot(0), 85, 5, limit), 'up to it').to.equal(90);
       expect(section.trueMax).to.equal(100n);
-      expect([section.near.current(slot(0), 90), section.near.current(slot(0), 91), section.near.current(slot(1), -1)]).to.deep.equal([90, -1, -1]);
+      expect([section.hot.current(slot(0), 90), section.hot.current(slot(0), 91), section.hot.current(slot(1), -1)]).to.deep.equal([90, -1, -1]);
     });
 
     it('takes nothing of a counter that has outgrown 4 bytes', () => {
@@ -180,12 +181,12 @@ describe('SectionCounters', () => {
     const installed = (from: SectionCounters): SectionCounters =>
       new SectionCounters({ uidCount: from.uidCount, base: from.trueMax, maxSeq: (from.trueMax + 1000n) as Seq, installed: from });
     /** Counters as a life of their own makes them: small and huge distances, dense and sparse pages. */
-    const random = (dice: SeededRandom): SectionCounters => {
-      const uidCount = dice.pick([1, 7, 1023, 1024, 1025, 3000]);
-      const base = dice.pick([0n, 1n, 500n, 2n ** 40n, 2n ** 62n]);
+    const randomCounters = (random: SeededRandom): SectionCounters => {
+      const uidCount = random.pick([1, 7, 1023, 1024, 1025, 3000]);
+      const base = random.pick([0n, 1n, 500n, 2n ** 40n, 2n ** 62n]);
       const section = counters(base, SEQ_MAX, uidCount);
-      for (let step = dice.below(60); step > 0; step--) {
-        section.next(slot(dice.below(uidCount)), dice.pick([1, 1, 2, 127, 128, 2 ** 31, 2 ** 32, 2 ** 40, 2 ** 52]));
+      for (let step = random.below(60); step > 0; step--) {
+        section.next(slot(random.below(uidCount)), random.pick([1, 1, 2, 127, 128, 2 ** 31, 2 ** 32, 2 ** 40, 2 ** 52]));
       }
       return section;
     };
@@ -196,9 +197,9 @@ describe('SectionCounters', () => {
         .join();
 
     it('is the same: every counter, every exact flag, the digest, for any history', () => {
-      const dice = new SeededRandom(1);
+      const random = new SeededRandom(1);
       for (let round = 0; round < 80; round++) {
-        const from = random(dice);
+        const from = randomCounters(random);
         const to = installed(from);
         expect(all(to)).to.equal(all(from));
         expect(to.digest()).to.equal(from.digest());
@@ -218,12 +219,12 @@ describe('SectionCounters', () => {
     });
 
     it('changes its digest with any single counter, flag, default, page or size', () => {
-      const dice = new SeededRandom(2);
+      const random = new SeededRandom(2);
       for (let round = 0; round < 150; round++) {
-        const from = random(dice);
+        const from = randomCounters(random);
         const before = from.digest();
         const changed = installed(from);
-        changed.next(slot(dice.below(from.uidCount)), 1);
+        changed.next(slot(random.below(from.uidCount)), 1);
         expect(changed.digest()).to.not.equal(before);
       }
       const digestOf = (base: bigint, uidCount: number, ...slots: number[]): string | undefined => {

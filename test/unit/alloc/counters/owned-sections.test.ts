@@ -3,15 +3,15 @@ import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
 import { OwnedSections } from '../../../../src/alloc/counters/owned-sections.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import type { AllocId, Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
-import type { WindowRun } from '../../../../src/model/window.js';
+import type { WindowRange } from '../../../../src/model/window.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 function run(
   firstSection: number,
   sectionCount: number,
   epoch: number,
-  options: { base?: bigint; maxSeq?: bigint; leaving?: boolean } & Pick<WindowRun, 'next' | 'handoff'> = {},
-): WindowRun {
+  options: { base?: bigint; maxSeq?: bigint; leaving?: boolean } & Pick<WindowRange, 'next' | 'handoff'> = {},
+): WindowRange {
   const { base = 0n, maxSeq = base + 100n, leaving = false, ...more } = options;
   return { firstSection: firstSection as SectionId, sectionCount, epoch: epoch as Epoch, base: base as Seq, maxSeq: maxSeq as Seq, leaving, ...more };
 }
@@ -49,8 +49,8 @@ describe('OwnedSections', () => {
   });
 
   describe('gives up sections that nobody asked for', () => {
-    const leaving = ({ leaving: isLeaving }: WindowRun): boolean => isLeaving;
-    const shown = (wanted: (window: WindowRun) => boolean = () => true): unknown[] =>
+    const leaving = ({ leaving: isLeaving }: WindowRange): boolean => isLeaving;
+    const shown = (wanted: (window: WindowRange) => boolean = () => true): unknown[] =>
       sections.giveUpIdle(wanted).map(({ firstSection, sectionCount, epoch, base }) => [firstSection, sectionCount, epoch, base]);
 
     it('by ranges between those in use, and never opens them in this epoch again', () => {
@@ -109,12 +109,12 @@ describe('OwnedSections', () => {
 
   it('has no page for a section of untouched uids, whatever is done but taking numbers', () => {
     sections.adopt([run(0, 500, 1, { base: 77n })]);
-    for (const allocator of sections.openOnes()) {
+    for (const allocator of sections.openAllocators()) {
       expect(allocator.current(3 as Slot)).to.deep.equal({ seq: 77n, exact: false });
-      expect([allocator.near.take(3 as Slot, 1, -1), allocator.near.current(3 as Slot, -1)]).to.deep.equal([-1, -1]);
+      expect([allocator.hot.take(3 as Slot, 1, -1), allocator.hot.current(3 as Slot, -1)]).to.deep.equal([-1, -1]);
       allocator.raised((allocator.maxSeq + 100n) as Seq);
       allocator.sample();
-      expect([allocator.seal({ handsOver: true }), allocator.digest, allocator.residentUidCount]).to.deep.equal([77n, undefined, 0]);
+      expect([allocator.seal({ handsOff: true }), allocator.digest, allocator.residentUidCount]).to.deep.equal([77n, undefined, 0]);
     }
   });
 
@@ -144,7 +144,7 @@ describe('OwnedSections', () => {
     sections.adopt([run(0, 5, 1)]);
     for (const section of [3, 1, 0]) get(section);
     get(1)!.seal();
-    expect(sections.openOnes().map(({ section }) => section)).to.deep.equal([0, 3]);
+    expect(sections.openAllocators().map(({ section }) => section)).to.deep.equal([0, 3]);
   });
 
   it('keeps the same object, with its counters, as long as the epoch is the same', () => {
@@ -206,11 +206,11 @@ describe('OwnedSections', () => {
     it('are opened by nobody until they are installed, and then once', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       expect(get(0)).to.equal(undefined);
-      expect(sections.awaitedOnes()).to.deep.equal([0]);
+      expect(sections.awaitedSections()).to.deep.equal([0]);
       expect(sections.install(0 as SectionId, 2 as Epoch, installed)).to.equal(true);
       expect(get(0)?.current(0 as Slot)).to.deep.equal({ seq: 5n, exact: false });
       expect(sections.install(0 as SectionId, 2 as Epoch, installed), 'once').to.equal(false);
-      expect(sections.awaitedOnes()).to.deep.equal([]);
+      expect(sections.awaitedSections()).to.deep.equal([]);
     });
 
     it('begin at base for good when nothing came', () => {
@@ -223,7 +223,7 @@ describe('OwnedSections', () => {
 
     it('are not installed into another epoch, whatever the table says: only the opener of the very next may', () => {
       sections.adopt([run(0, 1, 3, { base: 50n, handoff })]);
-      expect(sections.awaitedOnes()).to.deep.equal([]);
+      expect(sections.awaitedSections()).to.deep.equal([]);
       expect(sections.install(0 as SectionId, 3 as Epoch, installed)).to.equal(false);
       expect(get(0)?.take(0 as Slot, 1)).to.equal(51n);
     });
@@ -239,7 +239,7 @@ describe('OwnedSections', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       sections.adopt([run(0, 1, 4, { base: 90n, handoff: { ...handoff, epoch: 3 as Epoch } })]);
       expect(sections.install(0 as SectionId, 2 as Epoch, installed)).to.equal(false);
-      expect(sections.awaitedOnes()).to.deep.equal([0]);
+      expect(sections.awaitedSections()).to.deep.equal([0]);
     });
   });
 

@@ -63,10 +63,10 @@ describe('the page of counters on the wire', () => {
   });
 
   it('has one form: what checkPage takes is what encodePage makes', () => {
-    const dice = new SeededRandom(1);
+    const random = new SeededRandom(1);
     let taken = 0;
     for (let round = 0; round < 20_000; round++) {
-      const bytes = Uint8Array.from({ length: dice.below(6) }, () => dice.pick([0, 1, 2, 0x7f, 0x80, 0x81, 0xff]));
+      const bytes = Uint8Array.from({ length: random.below(6) }, () => random.pick([0, 1, 2, 0x7f, 0x80, 0x81, 0xff]));
       try {
         checkPage(bytes, SLOTS_PER_PAGE);
       } catch {

@@ -88,11 +88,11 @@ describe('Raiser', () => {
       open(section).take(0 as Slot, 90);
       await clock.settle();
     }
-    expect(requests).to.have.length(4);
+    expect(requests).to.have.length(2);
     requests[0]!.answer();
     await clock.settle();
-    expect(requests).to.have.length(5);
-    expect(requests[4]!.raises).to.have.length(6);
+    expect(requests).to.have.length(3);
+    expect(requests[2]!.raises).to.have.length(8);
   });
 
   it('applies what was committed, each to its section', async () => {

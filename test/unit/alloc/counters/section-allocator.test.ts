@@ -55,18 +55,18 @@ describe('SectionAllocator', () => {
 
   it('sends the number that makes a raise due the way that asks for it, and hands the others out at once', () => {
     const allocator = open();
-    expect(allocator.near.take(slot(0), 1, -1), 'a quiet section wakes first').to.be.below(0);
+    expect(allocator.hot.take(slot(0), 1, -1), 'a quiet section wakes first').to.be.below(0);
     allocator.take(slot(0), 1);
-    expect(allocator.near.take(slot(0), 73, -1)).to.equal(74);
-    expect(allocator.near.take(slot(0), 1, -1)).to.be.below(0);
+    expect(allocator.hot.take(slot(0), 73, -1)).to.equal(74);
+    expect(allocator.hot.take(slot(0), 1, -1)).to.be.below(0);
     expect(allocator.take(slot(0), 1)).to.equal(75n);
     expect(dueCount).to.equal(1);
-    expect(allocator.near.take(slot(1), 1, -1), 'another uid is far from it').to.equal(1);
+    expect(allocator.hot.take(slot(1), 1, -1), 'another uid is far from it').to.equal(1);
     allocator.takeRaise();
     allocator.raised(200n as Seq);
-    expect(allocator.near.take(slot(0), 1, -1)).to.equal(76);
+    expect(allocator.hot.take(slot(0), 1, -1)).to.equal(76);
     allocator.seal();
-    expect(allocator.near.take(slot(0), 1, -1)).to.be.below(0);
+    expect(allocator.hot.take(slot(0), 1, -1)).to.be.below(0);
   });
 
   it('has one raise in flight', () => {

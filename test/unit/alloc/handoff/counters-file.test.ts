@@ -101,10 +101,10 @@ describe('CountersFile', () => {
 
   it('is refused when it is of another AllocSvr or cluster, or not to be read', async () => {
     await new CountersFile(folder, 'b' as AllocId).save(all, CLUSTER);
-    expect(await refusal()).to.include('is not of AllocSvr a');
+    expect(await refusal()).to.include('does not belong to AllocSvr a');
     await file.save(all, CLUSTER);
     expect(await refusal({ ...WHOSE, clusterId: 'd'.repeat(32) })).to.include('dddd');
-    expect(await refusal({ ...WHOSE, uidCountOf: () => 100 }), 'sections of another size').to.include('not one');
+    expect(await refusal({ ...WHOSE, uidCountOf: () => 100 }), 'sections of another size').to.include('invalid record');
     rmSync(path);
     writeFileSync(folder.replace('folder', 'other'), '');
     file = new CountersFile(folder.replace('folder', 'other'), 'a' as AllocId);

@@ -1,11 +1,11 @@
 import type { SealedCounters } from '../../../../src/alloc/counters/counters.js';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
 import type { SavedCounters } from '../../../../src/alloc/handoff/handoff.js';
-import type { PullCounters, Wanted } from '../../../../src/alloc/handoff/receiver.js';
-import type { Chunk } from '../../../../src/alloc/handoff/sender.js';
+import type { PullCounters, PullSection } from '../../../../src/alloc/handoff/receiver.js';
+import type { CounterChunk } from '../../../../src/alloc/handoff/sender.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
 import type { StorePort } from '../../../../src/alloc/registration.js';
-import type { Current, Patience } from '../../../../src/alloc/types.js';
+import type { Current, WaitContext } from '../../../../src/alloc/types.js';
 import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Geometry } from '../../../../src/model/geometry.js';
@@ -13,11 +13,12 @@ import { type AllocId, type Incarnation, type SectionId, type Slot, toSectionId 
 import type { Assignment, Caller, ReleasedRun, WatchHandlers } from '../../../../src/store/client/client.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import type { Result } from '../../../../src/store/state/result.js';
+import { refusalError } from '../../../../src/store/state/result.js';
 import { apply } from '../../../../src/store/state/state-machine.js';
 import { type Section, StoreState } from '../../../../src/store/state/state.js';
+import { expectIdle, standing } from '../../idle.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
-import { refusalError } from '../../../../src/store/state/result.js';
 
 const TERM = 1;
 const CLUSTER_ID = 'c'.repeat(32);
@@ -34,14 +35,16 @@ export interface PullFaults {
   /** The stream breaks off before its message of this number, counted from 0. */
   breakAt: number;
   /** Changes what travels. */
-  tamper: ((chunk: Chunk) => Chunk) | undefined;
-  /** The stream breaks off with the first end mark: it was sealed, and that is not known. */
+  tamper: ((chunk: CounterChunk) => CounterChunk) | undefined;
+  /** The stream breaks off with the first trailer: it was sealed, and that is not known. */
   isBrokenAtSeal: boolean;
   /** Each message takes this long, in ms. */
   delayMs: number;
 }
 
-/** One AllocSvr, run after run. */
+const NO_FAULTS: PullFaults = { isDown: false, breakAt: Number.POSITIVE_INFINITY, tamper: undefined, isBrokenAtSeal: false, delayMs: 0 };
+
+/** One AllocSvr, across its incarnations. */
 export interface TestAlloc {
   readonly id: AllocId;
   node: AllocNode;
@@ -57,23 +60,23 @@ export interface TestAlloc {
  * Real AllocNodes on a store that is the real state machine, and an in-memory port between them. Whatever goes wrong is
  * the test's doing; time moves when it says so.
  */
-export class HandoffStage {
+export class HandoffFixture {
   readonly clock = new VirtualClock();
-  readonly dice: SeededRandom;
+  readonly random: SeededRandom;
   readonly state = new StoreState();
   readonly allocs = new Map<string, TestAlloc>();
   /** Releases that were carried out, and those that were asked for. */
   readonly releases: ReleasedRun[][] = [];
   readonly asked: ReleasedRun[][] = [];
-  readonly pulls: { readonly address: string; readonly wanted: readonly Wanted[] }[] = [];
+  readonly pulls: { readonly address: string; readonly wanted: readonly PullSection[] }[] = [];
   /** Fails the next requests of a kind, before they are carried out. */
   readonly failures = new Map<StoreKind, SeqError>();
   /** Kinds that are carried out while their replies are lost. */
   readonly lost = new Set<StoreKind>();
-  readonly faults: PullFaults = { isDown: false, breakAt: Number.POSITIVE_INFINITY, tamper: undefined, isBrokenAtSeal: false, delayMs: 0 };
+  readonly faults: PullFaults = { ...NO_FAULTS };
   /** AllocSvrs that the store and they themselves cannot reach each other. */
   readonly cutOff = new Set<string>();
-  /** When the store last answered a renewal of a run. */
+  /** When the store last answered a renewal of an incarnation. */
   readonly heardAtMs = new Map<Incarnation, number>();
   /** Tables are pushed at once, unless a test takes them in by hand. */
   isPushing = true;
@@ -84,7 +87,7 @@ export class HandoffStage {
   #incarnations: Record<string, number> = {};
 
   constructor(seed = 1) {
-    this.dice = new SeededRandom(seed);
+    this.random = new SeededRandom(seed);
     const lease = { leaseMs: 3000, driftPpm: 10_000, marginMs: 100 };
     this.apply({ type: 'init', clusterId: CLUSTER_ID, generation: 1000, geometry: GEOMETRY, lease, raiseBy: 100n, members: [], level: 1 });
   }
@@ -103,7 +106,7 @@ export class HandoffStage {
     }
   }
 
-  /** A new run of an AllocSvr; resolves when it serves. */
+  /** A new incarnation of an AllocSvr; resolves when it serves. */
   async start(id: string, options: { file?: boolean } = {}): Promise<TestAlloc> {
     const number = (this.#incarnations[id] ?? 0) + 1;
     this.#incarnations[id] = number;
@@ -125,7 +128,7 @@ export class HandoffStage {
       renewEveryMs: 500,
       store: this.#storeFor(alloc.id, incarnation as Incarnation),
       clock: this.clock,
-      random: { below: (below) => this.dice.below(below), id128: () => incarnation },
+      random: { below: (below) => this.random.below(below), id128: () => incarnation },
       observe: (event) => alloc.events.push(event),
       onFatal: (error) => {
         alloc.fatal.push(error);
@@ -139,6 +142,25 @@ export class HandoffStage {
     await this.clock.elapse(1);
     await started;
     return alloc;
+  }
+
+  /** Ends a test: heals all faults, takes a number from each served section, expects all counts at zero, and stops. */
+  async expectRecoveryAndStop(): Promise<void> {
+    this.failures.clear();
+    this.lost.clear();
+    this.cutOff.clear();
+    Object.assign(this.faults, NO_FAULTS);
+    this.isPushing = true;
+    await this.clock.elapse(3_000);
+    const allocs = [...this.allocs.values()];
+    const goodCalls = async (): Promise<void> => {
+      for (const [section, { owner }] of this.state.sections.entries()) {
+        const alloc = allocs.find(({ isUp, incarnation, node }) => isUp && !node.guard.isDraining && incarnation === owner?.incarnation);
+        if (alloc !== undefined) await alloc.node.next(request(section, 0, 1), this.context());
+      }
+    };
+    await expectIdle(goodCalls, ...allocs.map(({ node }) => node), standing(this.clock));
+    for (const { node } of allocs) node.stop();
   }
 
   /** As kill -9. */
@@ -166,7 +188,7 @@ export class HandoffStage {
 
   /** Numbers at once, or the error code, or 'waits'. */
   next(alloc: TestAlloc, section: number, { slot = 0, count = 1 } = {}): bigint | string {
-    const taken = caught(() => alloc.node.next(ask(section, slot, count), this.patience()));
+    const taken = caught(() => alloc.node.next(request(section, slot, count), this.context()));
     if (!(taken instanceof Promise)) return typeof taken === 'string' ? taken : taken.first;
     taken.catch(() => undefined);
     return 'waits';
@@ -174,15 +196,15 @@ export class HandoffStage {
 
   /** The first number of a call that may wait, or the error code. */
   async later(alloc: TestAlloc, section: number, { slot = 0, count = 1 } = {}): Promise<bigint | string> {
-    const taken = await caught(() => alloc.node.next(ask(section, slot, count), this.patience()));
+    const taken = await caught(() => alloc.node.next(request(section, slot, count), this.context()));
     return typeof taken === 'string' ? taken : taken.first;
   }
 
   current(alloc: TestAlloc, section: number, slot = 0): Current | Promise<Current | string> | string {
-    return caught(() => alloc.node.current(ask(section, slot, 1), this.patience()));
+    return caught(() => alloc.node.current(request(section, slot, 1), this.context()));
   }
 
-  patience(waitMs = 2000): Patience {
+  context(waitMs = 2000): WaitContext {
     return { deadlineMs: this.clock.nowMs() + waitMs, isCancelled: () => false };
   }
 
@@ -287,7 +309,7 @@ export class HandoffStage {
           reject(error);
         };
         signal.addEventListener('abort', () => fail(broken()), { once: true });
-        const write = async (sent: Chunk): Promise<void> => {
+        const write = async (sent: CounterChunk): Promise<void> => {
           if (this.faults.delayMs > 0) await new Promise<void>((wake) => this.clock.after(this.faults.delayMs, wake));
           if (!from.isUp || from.incarnation !== incarnation || number++ >= this.faults.breakAt || this.faults.isDown) fail(broken());
           if (this.faults.isBrokenAtSeal && sent.sealed.length > 0) fail(broken());
@@ -302,7 +324,7 @@ export class HandoffStage {
             fail(error);
           }
         };
-        from.node.source.pull({ allocId: by, sections: wanted }, { write, isCancelled: () => isBroken }).then(resolve, fail);
+        from.node.sender.pull({ allocId: by, sections: wanted }, { write, isCancelled: () => isBroken }).then(resolve, fail);
       });
     };
   }
@@ -326,7 +348,7 @@ export class HandoffStage {
   }
 }
 
-function ask(section: number, slot: number, count: number) {
+function request(section: number, slot: number, count: number) {
   return { section: section as SectionId, slot: slot as Slot, count, floor: 0n };
 }
 

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { SectionId, Slot } from '../../../../src/model/ids.js';
-import { HandoffStage, type TestAlloc } from './fixture.js';
+import { HandoffFixture, type TestAlloc } from './fixture.js';
 
 const SECTIONS = 4;
 /** Few uids on few pages, so that they meet. */
@@ -41,53 +41,53 @@ class History {
 
 /** A cluster whose every step is drawn: what the arbiter does, what clients do, and what goes wrong. */
 class Play {
-  readonly stage: HandoffStage;
+  readonly fixture: HandoffFixture;
   readonly history = new History();
   readonly #isHostile: boolean;
   readonly #pending: Promise<void>[] = [];
 
   constructor(seed: number, { isHostile }: { isHostile: boolean }) {
-    this.stage = new HandoffStage(seed);
+    this.fixture = new HandoffFixture(seed);
     this.#isHostile = isHostile;
   }
 
   async run(steps: number): Promise<void> {
-    for (const id of ['a', 'b', 'c']) await this.stage.start(id, { file: true });
+    for (const id of ['a', 'b', 'c']) await this.fixture.start(id, { file: true });
     this.#arbitrate();
     for (let step = 0; step < steps; step++) await this.#step();
-    for (const alloc of this.stage.allocs.values()) alloc.node.stop();
-    await this.stage.clock.elapse(5000);
+    for (const alloc of this.fixture.allocs.values()) alloc.node.stop();
+    await this.fixture.clock.elapse(5000);
     await Promise.all(this.#pending);
   }
 
   async #step(): Promise<void> {
-    const { dice, clock } = this.stage;
-    const roll = dice.below(100);
+    const { random, clock } = this.fixture;
+    const roll = random.below(100);
     if (roll < 60) this.#call();
     else if (roll < 70) this.#move();
-    else if (roll < 95 || !this.#isHostile) await clock.elapse(dice.pick([0, 1, 10, 60, 250]));
+    else if (roll < 95 || !this.#isHostile) await clock.elapse(random.pick([0, 1, 10, 60, 250]));
     else await this.#harm();
     this.#arbitrate();
   }
 
   #call(): void {
-    const { dice } = this.stage;
-    const section = dice.below(SECTIONS);
-    const slot = dice.pick(SLOTS);
+    const { random } = this.fixture;
+    const section = random.below(SECTIONS);
+    const slot = random.pick(SLOTS);
     const uid = `${section}/${slot}`;
-    const count = dice.pick([1, 1, 3, 150]);
+    const count = random.pick([1, 1, 3, 150]);
     const floor = this.history.highest(uid);
     const alloc = this.#pick();
-    const ask = { section: section as SectionId, slot: slot as Slot, count, floor: 0n };
+    const request = { section: section as SectionId, slot: slot as Slot, count, floor: 0n };
     const ignore = (error: unknown): void => {
       if (!SeqError.is(error)) throw error;
     };
     try {
-      const taken = alloc.node.next(ask, this.stage.patience(dice.pick([5, 500, 3000])));
+      const taken = alloc.node.next(request, this.fixture.context(random.pick([5, 500, 3000])));
       if (taken instanceof Promise) this.#pending.push(taken.then((later) => this.history.returned(uid, { ...later, floor })).catch(ignore));
       else this.history.returned(uid, { ...taken, floor });
-      if (!(taken instanceof Promise) && this.stage.section(section).epoch === taken.epoch) {
-        expect(taken.last <= this.stage.section(section).maxSeq, 'curSeq <= maxSeq committed by Raft').to.equal(true);
+      if (!(taken instanceof Promise) && this.fixture.section(section).epoch === taken.epoch) {
+        expect(taken.last <= this.fixture.section(section).maxSeq, 'curSeq <= maxSeq committed by Raft').to.equal(true);
       }
       this.#read(alloc, section, slot, uid);
     } catch (error) {
@@ -98,33 +98,33 @@ class Play {
   /** `current` is never below what returned before it. */
   #read(alloc: TestAlloc, section: number, slot: number, uid: string): void {
     const floor = this.history.highest(uid);
-    const found = alloc.node.current({ section: section as SectionId, slot: slot as Slot, floor: 0n }, this.stage.patience(5));
+    const found = alloc.node.current({ section: section as SectionId, slot: slot as Slot, floor: 0n }, this.fixture.context(5));
     if (found instanceof Promise) found.catch(() => undefined);
     else expect(found.seq >= floor, `current ${found.seq} below ${floor} of ${uid}`).to.equal(true);
   }
 
   #move(): void {
-    const { dice, state } = this.stage;
+    const { random, state } = this.fixture;
     const to = this.#pick();
     const sections = Array.from({ length: SECTIONS }, (_, section) => section).filter((section) => {
       const { owner, next } = state.sections[section]!;
-      return owner !== undefined && owner.allocId !== to.id && next === undefined && dice.chance(0.5);
+      return owner !== undefined && owner.allocId !== to.id && next === undefined && random.chance(0.5);
     });
-    if (to.isUp && sections.length > 0) this.stage.planMove(this.stage.caller(to), ...sections);
+    if (to.isUp && sections.length > 0) this.fixture.planMove(this.fixture.caller(to), ...sections);
   }
 
   async #harm(): Promise<void> {
-    const { dice, faults, failures, lost, clock, cutOff } = this.stage;
+    const { random, faults, failures, lost, clock, cutOff } = this.fixture;
     const alloc = this.#pick();
-    switch (dice.below(10)) {
+    switch (random.below(10)) {
       case 0:
         faults.isDown = !faults.isDown;
         break;
       case 1:
-        faults.breakAt = dice.pick([0, 1, 2, Number.POSITIVE_INFINITY]);
+        faults.breakAt = random.pick([0, 1, 2, Number.POSITIVE_INFINITY]);
         break;
       case 2:
-        faults.delayMs = dice.pick([0, 5, 400]);
+        faults.delayMs = random.pick([0, 5, 400]);
         break;
       case 3:
         if (!lost.delete('release')) lost.add('release');
@@ -133,45 +133,45 @@ class Play {
         if (!failures.delete('release')) failures.set('release', UNKNOWN);
         break;
       case 5:
-        clock.stall(dice.pick([100, 2900, 5000]));
+        clock.stall(random.pick([100, 2900, 5000]));
         break;
       case 6:
         if (!cutOff.delete(alloc.id)) cutOff.add(alloc.id);
         break;
       case 7:
-        if (alloc.isUp) this.stage.crash(alloc);
+        if (alloc.isUp) this.fixture.crash(alloc);
         break;
       case 8:
         if (alloc.isUp) await Promise.race([alloc.node.drain({ withinMs: 1000 }), clock.elapse(1500)]);
-        this.stage.crash(alloc);
+        this.fixture.crash(alloc);
         break;
       default:
         if (!alloc.isUp && !cutOff.has(alloc.id)) {
           alloc.node.stop();
-          await this.stage.start(alloc.id, { file: dice.chance(0.7) });
+          await this.fixture.start(alloc.id, { file: random.chance(0.7) });
         }
     }
   }
 
   /** What nobody can serve goes to somebody: the owner released it, or its lease is surely over. */
   #arbitrate(): void {
-    const { state, clock, heardAtMs, dice } = this.stage;
-    const living = [...this.stage.allocs.values()].filter(({ isUp, id, incarnation }) => isUp && state.mayOwn({ allocId: id, incarnation }));
+    const { state, clock, heardAtMs, random } = this.fixture;
+    const living = [...this.fixture.allocs.values()].filter(({ isUp, id, incarnation }) => isUp && state.mayOwn({ allocId: id, incarnation }));
     if (living.length === 0) return;
     for (let section = 0; section < SECTIONS; section++) {
       const { owner } = state.sections[section]!;
       const silentMs =
         owner === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() - (heardAtMs.get(owner.incarnation) ?? Number.NEGATIVE_INFINITY);
-      if (silentMs >= WAIT_MS && (owner === undefined || dice.chance(0.3))) this.stage.assign(this.stage.caller(dice.pick(living)), section);
+      if (silentMs >= WAIT_MS && (owner === undefined || random.chance(0.3))) this.fixture.assign(this.fixture.caller(random.pick(living)), section);
     }
   }
 
   #pick(): TestAlloc {
-    return this.stage.dice.pick([...this.stage.allocs.values()]);
+    return this.fixture.random.pick([...this.fixture.allocs.values()]);
   }
 }
 
-describe('the hand-off, with every step drawn', () => {
+describe('the handoff, with every step drawn', () => {
   /** What all plays together came to. */
   const met = { numbers: 0, releases: 0, exact: 0, fellBack: 0 };
 
@@ -185,8 +185,8 @@ describe('the hand-off, with every step drawn', () => {
           throw new Error(`seed ${seed}`, { cause: error });
         }
         met.numbers += play.history.count;
-        met.releases += play.stage.releases.length;
-        const types = [...play.stage.allocs.values()].flatMap(({ events }) => events.map(({ type }) => type));
+        met.releases += play.fixture.releases.length;
+        const types = [...play.fixture.allocs.values()].flatMap(({ events }) => events.map(({ type }) => type));
         met.exact += types.filter((type) => type === 'handoffInstalled').length;
         met.fellBack += types.filter((type) => type === 'handoffFellBack').length;
       }
@@ -204,7 +204,7 @@ describe('the hand-off, with every step drawn', () => {
         const play = new Play(seed, { isHostile: false });
         await play.run(300);
         play.history.expectNoGaps();
-        for (const { events, fatal } of play.stage.allocs.values()) {
+        for (const { events, fatal } of play.fixture.allocs.values()) {
           expect(events.filter(({ type }) => type === 'handoffFellBack')).to.deep.equal([]);
           expect(fatal).to.deep.equal([]);
         }

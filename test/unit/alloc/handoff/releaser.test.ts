@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
-import { Releaser, toRuns } from '../../../../src/alloc/handoff/releaser.js';
+import { Releaser, toRanges } from '../../../../src/alloc/handoff/releaser.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import type { Assignment, ReleasedRun, ReleaseOutcome } from '../../../../src/store/client/client.js';
@@ -53,7 +53,7 @@ describe('Releaser', () => {
   });
 
   it('joins neighbouring sections of one epoch and one true maximum', () => {
-    const runs = toRuns([sealed(9), sealed(3), sealed(4), sealed(5, 7), sealed(6, 7), sealed(7, 7, 2)]);
+    const runs = toRanges([sealed(9), sealed(3), sealed(4), sealed(5, 7), sealed(6, 7), sealed(7, 7, 2)]);
     expect(runs.map(({ firstSection, sectionCount, epoch, trueMax }) => [firstSection, sectionCount, epoch, trueMax])).to.deep.equal([
       [3, 2, 1, 40n],
       [5, 2, 1, 47n],

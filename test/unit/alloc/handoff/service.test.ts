@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events';
 import { expect } from 'chai';
-import type { HandoffSource, Sink } from '../../../../src/alloc/handoff/sender.js';
+import type { HandoffSender, Sink } from '../../../../src/alloc/handoff/sender.js';
 import { handoffService } from '../../../../src/alloc/handoff/service.js';
-import type { Handlers } from '../../../../src/rpc/server/server.js';
+import type { Handlers } from '../../../../src/rpc/server/service.js';
 
 const CHUNK = { pages: [], sealed: [], refused: [] };
 const CHUNKS = 50;
@@ -64,9 +64,9 @@ class FullStream extends EventEmitter {
 
 /** Resolves once the service has ended the stream. */
 async function pullTo(stream: FullStream, pull: (sink: Sink) => Promise<void>): Promise<void> {
-  const source = { pull: (_: unknown, sink: Sink) => pull(sink) } as unknown as HandoffSource;
+  const sender = { pull: (_: unknown, sink: Sink) => pull(sink) } as unknown as HandoffSender;
   const handlers = { serverStream: (handle: unknown) => handle } as unknown as Handlers;
-  const { implementation } = handoffService(() => source, handlers);
+  const { implementation } = handoffService(() => sender, handlers);
   const handle = implementation['pull'] as unknown as (request: object, to: FullStream) => void;
   handle({ allocId: 'b', sections: [] }, stream);
   await stream.ended;

@@ -1,28 +1,28 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { ClockWatch, TIME_GUARD_EVERY_MS, TIME_GUARD_IDLE_EVERY_MS } from '../../../../src/alloc/lease/clock-monitor.js';
+import { ClockMonitor, CLOCK_CHECK_EVERY_MS, CLOCK_CHECK_IDLE_EVERY_MS } from '../../../../src/alloc/lease/serving-guard.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 const MARGIN_MS = 100;
 
-describe('ClockWatch', () => {
+describe('ClockMonitor', () => {
   let clock: VirtualClock;
   let events: AllocEvent[];
   let upsetCount: number;
   let turnCount: number;
-  let watch: ClockWatch;
+  let watch: ClockMonitor;
 
   beforeEach(() => {
     clock = new VirtualClock();
     events = [];
     upsetCount = 0;
     turnCount = 0;
-    watch = new ClockWatch({
+    watch = new ClockMonitor({
       clock,
       marginMs: MARGIN_MS,
       observe: (event) => events.push(event),
-      onUpset: () => (upsetCount += 1),
-      onTick: () => (turnCount += 1),
+      onAnomaly: () => (upsetCount += 1),
+      onTimer: () => (turnCount += 1),
     });
   });
 
@@ -34,21 +34,21 @@ describe('ClockWatch', () => {
       watch.check(clock.now());
       clock.advance(10);
     }
-    expect(turnCount).to.equal(1_000 / TIME_GUARD_EVERY_MS);
+    expect(turnCount).to.equal(1_000 / CLOCK_CHECK_EVERY_MS);
     expect(upsetCount).to.equal(0);
   });
 
   it('finds a pause that is longer than the margin while somebody calls, from the first call on', () => {
     clock.advance(10_000);
     watch.check(clock.now());
-    clock.stall(TIME_GUARD_EVERY_MS + MARGIN_MS + 1);
+    clock.stall(CLOCK_CHECK_EVERY_MS + MARGIN_MS + 1);
     watch.check(clock.now());
     expect([upsetCount, events.map(({ type }) => type)]).to.deep.equal([1, ['eventLoopLagged']]);
   });
 
   it('finds one while nobody calls when it is longer than the rest of the timer as well', () => {
     clock.advance(10_000);
-    clock.stall(TIME_GUARD_IDLE_EVERY_MS + MARGIN_MS + 1);
+    clock.stall(CLOCK_CHECK_IDLE_EVERY_MS + MARGIN_MS + 1);
     watch.check(clock.now());
     expect(upsetCount).to.equal(1);
   });
@@ -64,7 +64,7 @@ describe('ClockWatch', () => {
     clock.advance(10_000);
     turnCount = 0;
     for (let reading = 0; reading < 20; reading += 1) {
-      watch.look(clock.now());
+      watch.inspect(clock.now());
       clock.advance(500);
     }
     expect(turnCount).to.be.within(35, 45);

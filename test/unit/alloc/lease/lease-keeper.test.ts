@@ -294,12 +294,12 @@ describe('LeaseKeeper', () => {
     attempts[0]!.answer();
     await clock.settle();
     clock.stall(2999);
-    keeper.look(clock.now());
+    keeper.reportIfLost(clock.now());
     expect(told()).to.deep.equal([]);
     clock.stall(1);
-    keeper.look(clock.now());
+    keeper.reportIfLost(clock.now());
     clock.stall(500);
-    keeper.look(clock.now());
+    keeper.reportIfLost(clock.now());
     keeper.renewNow();
     attempts.at(-1)!.answer();
     await clock.settle();

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../../src/alloc/events.js';
-import { type Claim, STRICT_WAITERS_MAX, StrictRounds } from '../../../../src/alloc/lease/ownership-check.js';
+import { type SectionEpoch, STRICT_WAITERS_MAX, OwnershipConfirmer } from '../../../../src/alloc/lease/ownership-check.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId } from '../../../../src/model/ids.js';
 import type { OwnedSection, StoreCall } from '../../../../src/store/client/client.js';
@@ -13,19 +13,19 @@ interface Round {
   fail(error: SeqError): void;
 }
 
-const claim = (section: number, epoch = 1): Claim => ({ section: section as SectionId, epoch: epoch as Epoch });
+const claim = (section: number, epoch = 1): SectionEpoch => ({ section: section as SectionId, epoch: epoch as Epoch });
 
-describe('StrictRounds', () => {
+describe('OwnershipConfirmer', () => {
   let clock: VirtualClock;
   let rounds: Round[];
   let events: AllocEvent[];
   let errors: SeqError[];
   let disownedCount: number;
-  let strict: StrictRounds;
+  let strict: OwnershipConfirmer;
   let done: string[];
 
   /** Notes `name: sections that are ours`, or the error, once it is known. */
-  const ask = (name: string, claims: readonly Claim[], { waitMs = 1_000, isCancelled = (): boolean => false } = {}): void => {
+  const request = (name: string, claims: readonly SectionEpoch[], { waitMs = 1_000, isCancelled = (): boolean => false } = {}): void => {
     strict.confirm(claims, { deadlineMs: clock.nowMs() + waitMs, isCancelled }).then(
       (owned) => done.push(`${name}: ${claims.flatMap((one) => (owned.has(one) ? [one.section] : [])).join(' ')}`),
       (error: SeqError) => done.push(`${name}: ${error.code}${error.definite ? '' : '?'}`),
@@ -39,7 +39,7 @@ describe('StrictRounds', () => {
     errors = [];
     disownedCount = 0;
     done = [];
-    strict = new StrictRounds({
+    strict = new OwnershipConfirmer({
       clock,
       observe: (event) => events.push(event),
       confirm: (sections, call) =>
@@ -55,9 +55,9 @@ describe('StrictRounds', () => {
 
   it('confirms all that wait in one round, each section once', async () => {
     const [one, two] = [claim(1), claim(2)];
-    ask('a', [one]);
-    ask('b', [two, one]);
-    ask('c', [one]);
+    request('a', [one]);
+    request('b', [two, one]);
+    request('c', [one]);
     await clock.settle();
     expect(rounds.map(({ sections }) => sections)).to.deep.equal([[one, two]]);
     rounds[0]!.answer();
@@ -67,9 +67,9 @@ describe('StrictRounds', () => {
 
   it('lets a call that comes while a round is on its way wait for the next one, never for that one', async () => {
     const one = claim(1);
-    ask('early', [one]);
+    request('early', [one]);
     await clock.settle();
-    ask('late', [one]);
+    request('late', [one]);
     await clock.settle();
     expect(rounds, 'one at a time').to.have.length(1);
     rounds[0]!.answer();
@@ -83,8 +83,8 @@ describe('StrictRounds', () => {
 
   it('says which sections are not ours, and that the table is old', async () => {
     const [one, two] = [claim(1), claim(2)];
-    ask('a', [one, two]);
-    ask('b', [one]);
+    request('a', [one, two]);
+    request('b', [one]);
     await clock.settle();
     rounds[0]!.answer([true, false]);
     await clock.settle();
@@ -93,9 +93,9 @@ describe('StrictRounds', () => {
   });
 
   it('fails the calls of a failed round, definitely, and goes on with the next', async () => {
-    ask('a', [claim(1)]);
+    request('a', [claim(1)]);
     await clock.settle();
-    ask('b', [claim(1)]);
+    request('b', [claim(1)]);
     rounds[0]!.fail(new SeqError('TIMEOUT', 'no answer'));
     await clock.settle();
     expect(done).to.deep.equal(['a: UNAVAILABLE']);
@@ -113,9 +113,9 @@ describe('StrictRounds', () => {
   });
 
   it('waits no longer than the call does, whether its round is on its way or not', async () => {
-    ask('inFlight', [claim(1)], { waitMs: 100 });
+    request('inFlight', [claim(1)], { waitMs: 100 });
     await clock.settle();
-    ask('queued', [claim(1)], { waitMs: 50 });
+    request('queued', [claim(1)], { waitMs: 50 });
     await clock.elapse(100);
     expect(done).to.deep.equal(['queued: TIMEOUT', 'inFlight: TIMEOUT']);
     rounds[0]!.answer();
@@ -125,26 +125,26 @@ describe('StrictRounds', () => {
   });
 
   it('gives a round the time of its most patient call, and no more than five seconds', async () => {
-    ask('a', [claim(1)], { waitMs: 300 });
-    ask('b', [claim(1)], { waitMs: 700 });
+    request('a', [claim(1)], { waitMs: 300 });
+    request('b', [claim(1)], { waitMs: 700 });
     await clock.settle();
-    ask('c', [claim(1)], { waitMs: 60_000 });
+    request('c', [claim(1)], { waitMs: 60_000 });
     rounds[0]!.answer();
     await clock.settle();
     expect(rounds.map(({ call }) => call.timeoutMs)).to.deep.equal([700, 5_000]);
   });
 
   it('asks nothing for a caller who went away', async () => {
-    ask('gone', [claim(1)], { isCancelled: () => true });
+    request('gone', [claim(1)], { isCancelled: () => true });
     await clock.settle();
     expect(done).to.deep.equal(['gone: ABORTED']);
     expect(rounds).to.have.length(0);
   });
 
   it('turns calls away with advice when too many wait', async () => {
-    const patience = { deadlineMs: clock.nowMs() + 1_000, isCancelled: () => false };
-    const waiting = Array.from({ length: STRICT_WAITERS_MAX }, () => strict.confirm([claim(1)], patience));
-    const error = await strict.confirm([claim(1)], patience).catch((caught: unknown) => caught);
+    const context = { deadlineMs: clock.nowMs() + 1_000, isCancelled: () => false };
+    const waiting = Array.from({ length: STRICT_WAITERS_MAX }, () => strict.confirm([claim(1)], context));
+    const error = await strict.confirm([claim(1)], context).catch((caught: unknown) => caught);
     expect(error).to.include({ code: 'RESOURCE_EXHAUSTED', definite: true, retryAfterMs: 50 });
     await clock.settle();
     rounds[0]!.answer();
@@ -154,8 +154,8 @@ describe('StrictRounds', () => {
   it('keeps at most 10,000 sections in a round, and every call whole', async () => {
     const many = Array.from({ length: 6_000 }, (_, section) => claim(section));
     const others = Array.from({ length: 6_000 }, (_, section) => claim(10_000 + section));
-    ask('a', many);
-    ask('b', others);
+    request('a', many);
+    request('b', others);
     await clock.settle();
     rounds[0]!.answer();
     await clock.settle();
@@ -167,7 +167,7 @@ describe('StrictRounds', () => {
 
   it('tells one failed round in five seconds, and how many calls they cost', async () => {
     for (let round = 0; round < 60; round++) {
-      ask('a', [claim(1)]);
+      request('a', [claim(1)]);
       await clock.settle();
       rounds.at(-1)!.fail(new SeqError('UNAVAILABLE', 'no leader'));
       await clock.elapse(100);
@@ -177,12 +177,12 @@ describe('StrictRounds', () => {
   });
 
   it('lets nobody wait after stop', async () => {
-    ask('inFlight', [claim(1)]);
+    request('inFlight', [claim(1)]);
     await clock.settle();
-    ask('queued', [claim(1)]);
+    request('queued', [claim(1)]);
     strict.stop();
-    ask('late', [claim(1)]);
-    rounds[0]!.fail(new SeqError('CLOSED', 'the AllocSvr stops'));
+    request('late', [claim(1)]);
+    rounds[0]!.fail(new SeqError('CLOSED', 'the AllocSvr is stopping'));
     await clock.settle();
     expect(done).to.have.members(['queued: UNAVAILABLE', 'late: UNAVAILABLE', 'inFlight: UNAVAILABLE']);
     expect([rounds.length, clock.timerCount]).to.deep.equal([1, 0]);

@@ -5,7 +5,7 @@ import type { Epoch, SectionId } from '../../../../src/model/ids.js';
 import type { OwnedSection } from '../../../../src/store/client/client.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
-interface Asked {
+interface RaiseRequest {
   readonly sections: readonly OwnedSection[];
   answer(...owned: readonly boolean[]): void;
   fail(error: SeqError): void;
@@ -13,7 +13,7 @@ interface Asked {
 
 describe('SelfFence', () => {
   let clock: VirtualClock;
-  let asked: Asked[];
+  let asked: RaiseRequest[];
   let errors: SeqError[];
   let disowned: number[];
   let fence: SelfFence<Suspect>;

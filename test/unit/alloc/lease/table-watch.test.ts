@@ -1,11 +1,11 @@
 import { expect } from 'chai';
-import { WatchKeeper } from '../../../../src/alloc/lease/table-watch.js';
+import { TableWatch } from '../../../../src/alloc/lease/table-watch.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Assignment, WatchHandlers } from '../../../../src/store/client/client.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
-describe('WatchKeeper', () => {
+describe('TableWatch', () => {
   let clock: VirtualClock;
   let streams: WatchHandlers[];
   let cancelledCount: number;
@@ -13,7 +13,7 @@ describe('WatchKeeper', () => {
   let adopt: (assignment: Assignment) => void;
   let errors: SeqError[];
   let told: number[];
-  let keeper: WatchKeeper;
+  let keeper: TableWatch;
 
   beforeEach(() => {
     clock = new VirtualClock();
@@ -23,7 +23,7 @@ describe('WatchKeeper', () => {
     errors = [];
     told = [];
     adopt = (assignment) => adopted.push(assignment);
-    keeper = new WatchKeeper({
+    keeper = new TableWatch({
       clock,
       random: new SeededRandom(1),
       observe: (event) => {

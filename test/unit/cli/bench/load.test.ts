@@ -1,25 +1,25 @@
 import { expect } from 'chai';
-import { Stopper } from '../../../../src/base/cancellation.js';
+import { Canceller } from '../../../../src/base/cancellation.js';
 import { SeqError } from '../../../../src/base/errors.js';
-import { LoadFigures, type LoadOptions, OVERTIME_MAX_MS, runLoad } from '../../../../src/cli/bench/load.js';
+import { LoadStats, type LoadOptions, GRACE_PERIOD_MS, runLoad } from '../../../../src/cli/bench/load.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { turningClock, whileTimePasses } from '../turning-clock.js';
 
 describe('a load', () => {
   it('makes exactly as many calls as its rate and its time ask for, each at its time', async () => {
-    const world = new World({ ratePerSecond: 50, durationMs: 2_000 }, () => 0);
-    await world.run(3_000);
-    expect(world.madeAtMs).to.deep.equal(Array.from({ length: 100 }, (_, at) => at * 20));
-    expect([world.figures.latency.count, world.figures.lateCount]).to.deep.equal([100, 0]);
+    const fixture = new LoadFixture({ ratePerSecond: 50, durationMs: 2_000 }, () => 0);
+    await fixture.run(3_000);
+    expect(fixture.madeAtMs).to.deep.equal(Array.from({ length: 100 }, (_, at) => at * 20));
+    expect([fixture.stats.latency.count, fixture.stats.lateCount]).to.deep.equal([100, 0]);
   });
 
   it('counts latency from when a call was due: a stall of a second is seen by all calls that it kept waiting', async () => {
-    const world = new World({ ratePerSecond: 1_000, durationMs: 3_000 }, () => 1);
-    await world.elapse(1_000);
+    const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 3_000 }, () => 1);
+    await fixture.elapse(1_000);
     // The whole process stands still, as in a long garbage collection: nothing is made meanwhile.
-    world.clock.stall(1_000);
-    await world.run(3_000);
-    const { latency } = world.figures;
+    fixture.clock.stall(1_000);
+    await fixture.run(3_000);
+    const { latency } = fixture.stats;
     expect(latency.count).to.equal(3_000);
     expect(latency.maxMs).to.be.within(1_000, 1_010);
     // A third of all were due in that second, on average half of it late.
@@ -34,98 +34,100 @@ describe('a load', () => {
       [333, 3_000, 999],
       [1, 1, 1],
     ] as const) {
-      const world = new World({ ratePerSecond, durationMs }, () => 1);
-      await world.run(4_000);
-      expect(world.madeAtMs.length, `${ratePerSecond}/s for ${durationMs} ms`).to.equal(callCount);
+      const fixture = new LoadFixture({ ratePerSecond, durationMs }, () => 1);
+      await fixture.run(4_000);
+      expect(fixture.madeAtMs.length, `${ratePerSecond}/s for ${durationMs} ms`).to.equal(callCount);
     }
   });
 
   it('has no more calls under way than places, and makes those that are due once there is room', async () => {
-    const world = new World({ ratePerSecond: 2_000, durationMs: 1_000, placeCount: 1_000 }, () => 2_000);
-    await world.run(6_000);
-    expect(world.underWayMax).to.equal(1_000);
-    expect(world.figures.latency.count).to.equal(2_000);
-    expect([world.figures.lateCount, world.figures.unmadeCount]).to.deep.equal([1_000, 0]);
+    const fixture = new LoadFixture({ ratePerSecond: 2_000, durationMs: 1_000, concurrency: 1_000 }, () => 2_000);
+    await fixture.run(6_000);
+    expect(fixture.underWayMax).to.equal(1_000);
+    expect(fixture.stats.latency.count).to.equal(2_000);
+    expect([fixture.stats.lateCount, fixture.stats.unmadeCount]).to.deep.equal([1_000, 0]);
     // Due at 0.5 s, made when the first place was free at 2 s, answered at 4 s.
-    expect(world.figures.latency.maxMs).to.be.within(3_490, 3_510);
+    expect(fixture.stats.latency.maxMs).to.be.within(3_490, 3_510);
   });
 
   it('gives a place to one call at a time, and tells each answer to its own', async () => {
-    const world = new World({ ratePerSecond: 1_000, durationMs: 500, placeCount: 7 }, (at) => 1 + (at % 5));
-    await world.run(2_000);
-    expect(world.mistakes).to.deep.equal([]);
-    expect(world.figures.latency.count).to.equal(500);
+    const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 500, concurrency: 7 }, (at) => 1 + (at % 5));
+    await fixture.run(2_000);
+    expect(fixture.mistakes).to.deep.equal([]);
+    expect(fixture.stats.latency.count).to.equal(500);
   });
 
   it('ends some time after its end when it cannot keep up, and says how many calls were not made', async () => {
-    const world = new World({ ratePerSecond: 1_000, durationMs: 1_000, placeCount: 1 }, () => 100);
-    await world.run(1_000 + OVERTIME_MAX_MS + 200);
-    const { latency, unmadeCount } = world.figures;
+    const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 1_000, concurrency: 1 }, () => 100);
+    await fixture.run(1_000 + GRACE_PERIOD_MS + 200);
+    const { latency, unmadeCount } = fixture.stats;
     expect(latency.count).to.be.within(58, 61);
     expect(latency.count + unmadeCount).to.equal(1_000);
   });
 
   it('goes as fast as its callers when no rate is given', async () => {
-    const world = new World({ ratePerSecond: 0, placeCount: 3, durationMs: 100 }, () => 10);
-    await world.run(200);
-    expect(world.underWayMax).to.equal(3);
-    expect(world.figures.latency.count).to.equal(30);
-    expect(world.figures.callsPerSecond).to.be.within(290, 301);
+    const fixture = new LoadFixture({ ratePerSecond: 0, concurrency: 3, durationMs: 100 }, () => 10);
+    await fixture.run(200);
+    expect(fixture.underWayMax).to.equal(3);
+    expect(fixture.stats.latency.count).to.equal(30);
+    expect(fixture.stats.callsPerSecond).to.be.within(290, 301);
   });
 
   it('counts failures by their code, and goes on', async () => {
-    const world = new World({ ratePerSecond: 100, durationMs: 100 }, (at) => (at % 2 === 0 ? new SeqError('UNAVAILABLE', 'no') : 1));
-    await world.run(300);
-    expect([...world.figures.failures]).to.deep.equal([['UNAVAILABLE', 5]]);
-    expect([world.figures.latency.count, world.figures.failedCount]).to.deep.equal([5, 5]);
+    const fixture = new LoadFixture({ ratePerSecond: 100, durationMs: 100 }, (at) => (at % 2 === 0 ? new SeqError('UNAVAILABLE', 'no') : 1));
+    await fixture.run(300);
+    expect([...fixture.stats.failures]).to.deep.equal([['UNAVAILABLE', 5]]);
+    expect([fixture.stats.latency.count, fixture.stats.failedCount]).to.deep.equal([5, 5]);
   });
 
   it('counts a call as failed when what came is no answer', async () => {
     for (const ratePerSecond of [0, 100]) {
-      const world = new World({ ratePerSecond, durationMs: 100 }, () => 10);
-      world.refused = new SeqError('TIMEOUT', 'one of many');
-      await world.run(300);
-      expect([...world.figures.failures]).to.deep.equal([['TIMEOUT', world.madeAtMs.length]]);
-      expect(world.figures.latency.count).to.equal(0);
+      const fixture = new LoadFixture({ ratePerSecond, durationMs: 100 }, () => 10);
+      fixture.refused = new SeqError('TIMEOUT', 'one of many');
+      await fixture.run(300);
+      expect([...fixture.stats.failures]).to.deep.equal([['TIMEOUT', fixture.madeAtMs.length]]);
+      expect(fixture.stats.latency.count).to.equal(0);
     }
   });
 
   it('lets the rest of the program have its turns while calls fail at once', async () => {
-    const world = new World({ ratePerSecond: 0, durationMs: 60_000 }, () => new SeqError('CLOSED', 'no'));
-    world.clock.after(50, () => world.stop.abort(undefined));
-    await world.run(60);
-    expect(world.figures.failedCount).to.be.within(190, 210);
-    expect(world.figures.tookMs).to.be.within(50, 51);
+    const fixture = new LoadFixture({ ratePerSecond: 0, durationMs: 60_000 }, () => new SeqError('CLOSED', 'no'));
+    fixture.clock.after(50, () => fixture.stop.abort(undefined));
+    await fixture.run(60);
+    expect(fixture.stats.failedCount).to.be.within(190, 210);
+    expect(fixture.stats.tookMs).to.be.within(50, 51);
   });
 
   for (const ratePerSecond of [0, 100]) {
     it(`ends with a bug, whatever is under way (rate ${ratePerSecond})`, async () => {
-      const world = new World({ ratePerSecond, durationMs: 60_000, placeCount: 3 }, (at) => (at === 2 ? (new TypeError('a bug') as never) : 5));
-      const outcome = await world.run(200).catch((error: Error) => error.message);
+      const fixture = new LoadFixture({ ratePerSecond, durationMs: 60_000, concurrency: 3 }, (at) =>
+        at === 2 ? (new TypeError('a bug') as never) : 5,
+      );
+      const outcome = await fixture.run(200).catch((error: Error) => error.message);
       expect(outcome).to.equal('a bug');
-      const madeCount = world.madeAtMs.length;
-      await world.clock.elapse(200);
-      expect(world.madeAtMs.length).to.be.at.most(madeCount + 2);
-      expect(world.clock.timerCount).to.equal(0);
+      const madeCount = fixture.madeAtMs.length;
+      await fixture.clock.elapse(200);
+      expect(fixture.madeAtMs.length).to.be.at.most(madeCount + 2);
+      expect(fixture.clock.timerCount).to.equal(0);
     });
   }
 
   for (const ratePerSecond of [0, 100]) {
     it(`stops at once when it is told to, and waits for what is under way (rate ${ratePerSecond})`, async () => {
-      const world = new World({ ratePerSecond, durationMs: 60_000 }, () => 5);
-      await world.elapse(100);
-      world.stop.abort(undefined);
-      await world.run(200);
-      expect(world.madeAtMs.length).to.be.within(9, 31);
-      expect(world.figures.latency.count).to.equal(world.madeAtMs.length);
+      const fixture = new LoadFixture({ ratePerSecond, durationMs: 60_000 }, () => 5);
+      await fixture.elapse(100);
+      fixture.stop.abort(undefined);
+      await fixture.run(200);
+      expect(fixture.madeAtMs.length).to.be.within(9, 31);
+      expect(fixture.stats.latency.count).to.equal(fixture.madeAtMs.length);
     });
   }
 });
 
-class World {
+class LoadFixture {
   readonly clock = new VirtualClock();
-  readonly figures = new LoadFigures();
-  readonly stop = new Stopper();
+  readonly stats = new LoadStats();
+  readonly stop = new Canceller();
   readonly madeAtMs: number[] = [];
   /** Places that two calls had at once, and answers of another call. */
   readonly mistakes: string[] = [];
@@ -139,13 +141,13 @@ class World {
   /** `outcome`: how long a call takes, in ms, or what it fails with. */
   constructor(options: Partial<LoadOptions<number>>, outcome: (at: number) => number | SeqError) {
     const calls = {
-      begin: (place: number) => this.#begin(place, outcome(this.madeAtMs.length)),
-      came: (place: number, at: number) => this.#came(place, at),
+      begin: (callIndex: number) => this.#begin(callIndex, outcome(this.madeAtMs.length)),
+      onReply: (callIndex: number, at: number) => this.#onReply(callIndex, at),
     };
     const fixed = { clock: turningClock(this.clock), calls, stop: this.stop };
     this.#done = runLoad(
-      { ratePerSecond: 1, placeCount: options.ratePerSecond === 0 ? 1 : 10_000, durationMs: 1, ...fixed, ...options },
-      this.figures,
+      { ratePerSecond: 1, concurrency: options.ratePerSecond === 0 ? 1 : 10_000, durationMs: 1, ...fixed, ...options },
+      this.stats,
     );
   }
 
@@ -158,20 +160,20 @@ class World {
     return whileTimePasses(this.clock, this.#done, withinMs);
   }
 
-  #begin(place: number, came: number | SeqError): Promise<number> {
+  #begin(callIndex: number, outcome: number | SeqError): Promise<number> {
     const at = this.madeAtMs.length;
     this.madeAtMs.push(this.clock.nowMs() - this.#startMs);
-    if (came instanceof Error) return Promise.reject(came);
-    if (this.#underWay.has(place)) this.mistakes.push(`place ${place} is taken`);
-    this.#underWay.set(place, at);
+    if (outcome instanceof Error) return Promise.reject(outcome);
+    if (this.#underWay.has(callIndex)) this.mistakes.push(`call index ${callIndex} is taken`);
+    this.#underWay.set(callIndex, at);
     this.underWayMax = Math.max(this.underWayMax, this.#underWay.size);
-    if (came === 0) return Promise.resolve(at);
-    return new Promise((resolve) => void this.clock.after(came, () => resolve(at)));
+    if (outcome === 0) return Promise.resolve(at);
+    return new Promise((resolve) => void this.clock.after(outcome, () => resolve(at)));
   }
 
-  #came(place: number, at: number): void {
-    if (this.#underWay.get(place) !== at) this.mistakes.push(`place ${place} got the answer of call ${at}`);
-    this.#underWay.delete(place);
+  #onReply(callIndex: number, at: number): void {
+    if (this.#underWay.get(callIndex) !== at) this.mistakes.push(`call index ${callIndex} got the answer of call ${at}`);
+    this.#underWay.delete(callIndex);
     if (this.refused !== undefined) throw this.refused;
   }
 }

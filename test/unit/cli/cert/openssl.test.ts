@@ -6,14 +6,14 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemRandom as random } from '../../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../../src/cli/cert/x509.js';
-import { rehearse } from '../../../../src/cli/doctor/tls.js';
+import { tryHandshake } from '../../../../src/cli/doctor/tls.js';
 import { readPemFile } from '../../../../src/daemon/tls-files.js';
 import { DAY_MS, nowMs } from '../../rpc/certificates.js';
 import { errorOf } from '../../rpc/fixture.js';
 
 const validity = { fromMs: nowMs - DAY_MS, toMs: nowMs + DAY_MS };
 
-describe('certificates, as OpenSSL judges and makes them', () => {
+describe('certificate interoperability with OpenSSL', () => {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-openssl-'));
   after(() => rmSync(folder, { recursive: true }));
   before(function () {
@@ -36,7 +36,7 @@ describe('certificates, as OpenSSL judges and makes them', () => {
       expect(openssl('verify', ...strictness, '-purpose', purpose, '-CAfile', 'root.pem', '-untrusted', 'leaf.pem', 'leaf.pem')).to.equal(
         'leaf.pem: OK\n',
       );
-    expect(await rehearse({ ca, cert, key })).to.deep.equal({ asCaller: undefined, asServer: undefined });
+    expect(await tryHandshake({ ca, cert, key })).to.deep.equal({ asCaller: undefined, asServer: undefined });
   }
 
   const EC = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];

@@ -11,7 +11,7 @@ const ca = await makeCa({ name: 'our root', validity, random });
 const leafOf = (hosts: readonly string[], isServer = true) =>
   makeLeaf({ ca, principal: { role: 'alloc', name: 'a1' }, hosts, isServer, validity, random });
 
-describe('a certificate of our own making', () => {
+describe('a generated certificate', () => {
   const root = new X509Certificate(ca.cert);
 
   it('is a root that signs itself', () => {
@@ -51,7 +51,7 @@ describe('a certificate of our own making', () => {
     const leaf = await leafOf([]);
     const of = (signer: typeof ca, host = 'a') =>
       makeLeaf({ ca: signer, principal: { role: 'client', name: 'c' }, hosts: [host], isServer: false, validity, random });
-    expect((await errorOf(of(leaf))).message).to.include('must be a root, and is none');
+    expect((await errorOf(of(leaf))).message).to.include('must be a root or intermediate CA');
     expect((await errorOf(of({ cert: ca.cert, key: leaf.key }))).message).to.include('do not belong together');
     expect((await errorOf(of({ cert: 'x', key: 'y' }))).message).to.include('must be PEM');
     expect((await errorOf(of(ca, 'a b'))).message).to.include("a host must be a name or an address, got 'a b'");

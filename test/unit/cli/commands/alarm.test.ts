@@ -1,16 +1,16 @@
 import { expect } from 'chai';
-import { alarmLines } from '../../../../src/cli/commands/alarm.js';
+import { alarmRows } from '../../../../src/cli/commands/alarm.js';
 import { allocAlarms, storeAlarms } from '../../../../src/daemon/alarms.js';
-import { AlarmBoard } from '../../../../src/model/alarms.js';
+import { ActiveAlarms } from '../../../../src/model/alarms.js';
 import { toEpoch, toSectionId, toSeq } from '../../../../src/model/ids.js';
 import { GetStatusResponse, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 describe('alarms of a node', () => {
-  const told = (board: AlarmBoard): string[] => board.alarms.map(({ kind, what }) => `${kind} ${what}`);
+  const told = (board: ActiveAlarms): string[] => board.alarms.map(({ kind, what }) => `${kind} ${what}`);
 
   it('come from what a store sees: another replica that holds another state', () => {
-    const board = new AlarmBoard();
+    const board = new ActiveAlarms();
     const observe = storeAlarms(board, new VirtualClock());
     observe({ type: 'leaderReady', term: 1 });
     observe({ type: 'stateDiffers', from: 2, index: 77 });
@@ -18,7 +18,7 @@ describe('alarms of a node', () => {
   });
 
   it('come from what an AllocSvr sees: clocks, counters that were not believed, a caller that knows more', () => {
-    const board = new AlarmBoard();
+    const board = new ActiveAlarms();
     const observe = allocAlarms(board, new VirtualClock());
     observe({ type: 'clockJumped', kind: 'wallBack', ms: 999 });
     expect(told(board)).to.deep.equal([]);
@@ -38,7 +38,7 @@ describe('alarms of a node', () => {
     const value = { ...StoreStatus.decode(none), quarantine: { reason: 'a hole in the log', sinceUnixMs: 0n } };
     const alarms = [{ kind: 'NOSPACE', what: 'full', sinceUnixMs: 1n, lastUnixMs: 2n }];
     const status = { ...GetStatusResponse.decode(none), name: 'store-2', role: { $case: 'store' as const, value }, alarms };
-    expect(alarmLines(status).map(({ node, alarm, what, last }) => [node, alarm, what, last])).to.deep.equal([
+    expect(alarmRows(status).map(({ node, alarm, what, last }) => [node, alarm, what, last])).to.deep.equal([
       ['store-2', 'CORRUPT', 'quarantined: a hole in the log', '1970-01-01T00:00:00.000Z'],
       ['store-2', 'NOSPACE', 'full', '1970-01-01T00:00:00.002Z'],
     ]);

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { notYetEmpty } from '../../../../src/cli/commands/alloc.js';
-import { allocLine } from '../../../../src/cli/placement-rows.js';
+import { drainProgress } from '../../../../src/cli/commands/alloc.js';
+import { allocRow } from '../../../../src/cli/placement-rows.js';
 import { parseAllocId } from '../../../../src/model/ids.js';
 import type { AllocView } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
 
@@ -50,18 +50,18 @@ describe('alloc drain waits', () => {
   ];
   for (const [what, allocs, heldBackBy, word] of rows) {
     it(what, () => {
-      expect(notYetEmpty({ allocs: [...allocs], heldBackBy }, NAME)).to.equal(word);
+      expect(drainProgress({ allocs: [...allocs], heldBackBy }, NAME)).to.equal(word);
     });
   }
 
   it('for nobody who is not there, and names those who are', () => {
-    expect(() => notYetEmpty({ allocs: [view('b2')], heldBackBy: '' }, NAME)).to.throw('no AllocSvr is called a1; there are b2');
+    expect(() => drainProgress({ allocs: [view('b2')], heldBackBy: '' }, NAME)).to.throw('no AllocSvr is called a1; there are b2');
   });
 });
 
 describe('lines of AllocSvrs', () => {
   it('leave out what is not known', () => {
-    expect(allocLine(view('a1', { heardMsAgo: -1n })).heardMsAgo).to.equal(undefined);
-    expect(allocLine(view('a1'))).to.deep.include({ name: 'a1', heardMsAgo: 7, waitLeftMs: 3000, sections: 5 });
+    expect(allocRow(view('a1', { heardMsAgo: -1n })).heardMsAgo).to.equal(undefined);
+    expect(allocRow(view('a1'))).to.deep.include({ name: 'a1', heardMsAgo: 7, waitLeftMs: 3000, sections: 5 });
   });
 });

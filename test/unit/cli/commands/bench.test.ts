@@ -1,8 +1,17 @@
 import { expect } from 'chai';
-import { Stopper } from '../../../../src/base/cancellation.js';
+import { Canceller } from '../../../../src/base/cancellation.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { BenchClient } from '../../../../src/cli/bench/load.js';
-import { bench, type BenchArgs, type BenchReport, benchText, judge, parseLoad, perfText, runBench } from '../../../../src/cli/commands/bench.js';
+import {
+  bench,
+  type BenchArgs,
+  type BenchReport,
+  benchText,
+  evaluatePerf,
+  parseLoad,
+  perfText,
+  runBench,
+} from '../../../../src/cli/commands/bench.js';
 import { MemorySeqServer } from '../../../../src/client/testing.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { turningClock, whileTimePasses } from '../turning-clock.js';
@@ -24,12 +33,12 @@ const ARGS: BenchArgs = {
 
 describe('seqctl bench', () => {
   it('finds numbers that do not grow, counts them and names them', async () => {
-    const world = new World();
+    const fixture = new World();
     // Every 50th number is one that was handed out before.
-    const report = await world.run((at) => BigInt(at % 50 === 0 ? 1 : at), { uids: 1, callers: 1, durationMs: 400 });
+    const report = await fixture.run((at) => BigInt(at % 50 === 0 ? 1 : at), { uids: 1, callers: 1, durationMs: 400 });
     expect(report).to.include({ callCount: 400, violationCount: 8 });
     expect(report.violations[0]).to.deep.equal({ uid: 100n, seq: 1n, after: 49n });
-    expect(world.told()).to.include('VIOLATED    8 numbers came twice, or were not above').and.to.include('uid 100: 1 after 49');
+    expect(fixture.printed()).to.include('VIOLATED    8 numbers came twice, or were not above').and.to.include('uid 100: 1 after 49');
   });
 
   it('finds them in calls of many uids too, and above 2^32 and 2^53', async () => {
@@ -39,8 +48,8 @@ describe('seqctl bench', () => {
   });
 
   it('takes calls of one uid that overlap for what they are: their order is free', async () => {
-    const world = new World({ answerAfterMs: (at) => (at % 2 === 0 ? 1 : 5) });
-    expect(await world.run((at) => BigInt(at), { uids: 1, callers: 8 })).to.include({ violationCount: 0, isInterrupted: false });
+    const fixture = new World({ answerAfterMs: (at) => (at % 2 === 0 ? 1 : 5) });
+    expect(await fixture.run((at) => BigInt(at), { uids: 1, callers: 8 })).to.include({ violationCount: 0, isInterrupted: false });
   });
 
   it('finds one number for two calls, though they overlap', async () => {
@@ -61,52 +70,52 @@ describe('seqctl bench', () => {
   });
 
   it('does not measure what it does to warm up, but checks the order of it', async () => {
-    const world = new World({ answerAfterMs: (at) => (at <= 100 ? 40 : 1) });
-    const report = await world.run((at) => BigInt(at === 150 ? 7 : at), { uids: 1, rate: 1_000, warmUpMs: 100 });
+    const fixture = new World({ answerAfterMs: (at) => (at <= 100 ? 40 : 1) });
+    const report = await fixture.run((at) => BigInt(at === 150 ? 7 : at), { uids: 1, rate: 1_000, warmUpMs: 100 });
     expect(report).to.include({ callCount: 50, violationCount: 1 });
     expect(report.latencyMs.max).to.be.below(3);
   });
 
   it('shows how far it is on a terminal only', async () => {
     for (const isWatched of [true, false]) {
-      const world = new World({ isWatched });
-      await world.run((at) => BigInt(at), { durationMs: 2_100, rate: 100 });
-      expect(world.talk.length).to.equal(isWatched ? 2 : 0);
-      if (isWatched) expect(world.talk[0]).to.match(/^1 s: 1\d\d numbers\/s, p99 [\d.]+ ms$/);
+      const fixture = new World({ isWatched });
+      await fixture.run((at) => BigInt(at), { durationMs: 2_100, rate: 100 });
+      expect(fixture.talk.length).to.equal(isWatched ? 2 : 0);
+      if (isWatched) expect(fixture.talk[0]).to.match(/^1 s: 1\d\d numbers\/s, p99 [\d.]+ ms$/);
     }
   });
 
   it('ends early when it is told to, and reports what there is', async () => {
     for (const warmUpMs of [0, 60_000]) {
-      const world = new World();
-      world.clock.after(50, () => world.stop.abort(undefined));
-      const report = await world.run((at) => BigInt(at), { durationMs: 600_000, rate: 1_000, warmUpMs });
+      const fixture = new World();
+      fixture.clock.after(50, () => fixture.stop.abort(undefined));
+      const report = await fixture.run((at) => BigInt(at), { durationMs: 600_000, rate: 1_000, warmUpMs });
       expect(report).to.include({ isInterrupted: true, unmadeCount: 0, lateCount: 0 });
       if (warmUpMs === 0) expect(report.callCount).to.be.within(49, 52);
       else expect(report.callCount).to.equal(0);
-      expect(world.told()).to.include('interrupted before its time');
+      expect(fixture.printed()).to.include('interrupted before the end');
     }
   });
 
   it('takes nothing unless it is meant: nobody there to confirm it', async () => {
     await using server = await MemorySeqServer.start();
-    const { voices } = told();
-    const refused = await bench({ ...ARGS, endpoints: [server.address], isConfirmed: false }, voices).catch((error: Error) => error);
-    expect(String(refused)).to.include('give --yes to mean it');
+    const { streams } = printed();
+    const refused = await bench({ ...ARGS, endpoints: [server.address], isConfirmed: false }, streams).catch((error: Error) => error);
+    expect(String(refused)).to.include('give --yes to proceed');
     expect(server.callCounts.next).to.equal(0);
   });
 
   it('runs against a server, prints JSON with 64-bit numbers as strings, takes all uids when there are few, and refuses more than there are', async () => {
     await using server = await MemorySeqServer.start({ firstUid: 0n, lastUid: 99n });
-    const { voices, out } = told();
+    const { streams, out } = printed();
     const args: BenchArgs = { ...ARGS, endpoints: [server.address], output: 'json' };
-    expect(await bench(args, voices)).to.equal(0);
+    expect(await bench(args, streams)).to.equal(0);
     const report = JSON.parse(out.join('')) as Record<string, unknown>;
     expect(report).to.include({ kind: 'Bench', violationCount: 0, failedCount: 0 });
     out.length = 0;
-    expect(await bench({ ...args, uids: undefined }, voices)).to.equal(0);
+    expect(await bench({ ...args, uids: undefined }, streams)).to.equal(0);
     expect(JSON.parse(out.join(''))).to.include({ apiVersion: 'seqsvr/v1', uids: 100 });
-    const refused = await bench({ ...args, uids: 101 }, voices).catch((error: Error) => error);
+    const refused = await bench({ ...args, uids: 101 }, streams).catch((error: Error) => error);
     expect(String(refused)).to.include('--uids must be at most 100, the uids of this cluster, got 101');
   });
 });
@@ -124,7 +133,7 @@ describe('seqctl check perf', () => {
     ['nothing at all', { reachedPerSecond: 0, callCount: 0, latencyMs: { p50: 0, p999: 0, max: 0 } }, ['throughput', 'p50', 'p99.9', 'slowest']],
   ] as const) {
     it(`passes or fails by ${what}`, () => {
-      const verdict = judge({ ...good, ...change }, parseLoad('m'));
+      const verdict = evaluatePerf({ ...good, ...change }, parseLoad('m'));
       expect(verdict.checks.filter(({ isPassed }) => !isPassed).map(({ name }) => name)).to.deep.equal(failing);
       expect(verdict.isPassed).to.equal(failing.length === 0);
       expect(perfText(verdict).trimEnd().split('\n').at(-1)).to.equal(`${failing.length === 0 ? 'PASS' : 'FAIL'}   load m`);
@@ -137,25 +146,25 @@ describe('seqctl check perf', () => {
   });
 });
 
-function told({ isWatched = false } = {}) {
+function printed({ isWatched = false } = {}) {
   const out: string[] = [];
   const talk: string[] = [];
   const output = { out: (text: string) => void out.push(text), talk: (line: string) => void talk.push(line) };
   const terminal = { isInteractive: false, isWatched, ask: () => Promise.resolve('') };
-  return { voices: { output, terminal }, out, talk };
+  return { streams: { output, terminal }, out, talk };
 }
 
 /** A bench on virtual time, against a client that says what the test wants. */
 class World {
   readonly clock = new VirtualClock();
-  readonly stop = new Stopper();
+  readonly stop = new Canceller();
   readonly talk: string[];
-  readonly #voices: ReturnType<typeof told>['voices'];
+  readonly #voices: ReturnType<typeof printed>['streams'];
   readonly #answerAfterMs: (at: number) => number;
   #report: BenchReport | undefined;
 
   constructor({ isWatched = false, answerAfterMs = (): number => 1 }: { isWatched?: boolean; answerAfterMs?: (at: number) => number } = {}) {
-    ({ voices: this.#voices, talk: this.talk } = told({ isWatched }));
+    ({ streams: this.#voices, talk: this.talk } = printed({ isWatched }));
     this.#answerAfterMs = answerAfterMs;
   }
 
@@ -174,13 +183,13 @@ class World {
     };
     const all = { ...ARGS, ...args };
     const uids = { first: 100n, count: all.uids ?? 0 };
-    const options = { client, uids, args: all, voices: this.#voices, stop: this.stop, clock: turningClock(this.clock) };
+    const options = { client, uids, args: all, streams: this.#voices, stop: this.stop, clock: turningClock(this.clock) };
     this.#report = await whileTimePasses(this.clock, runBench(options), 10_000);
     return this.#report;
   }
 
   /** What a person reads of it. */
-  told(): string {
+  printed(): string {
     return this.#report === undefined ? '' : benchText(this.#report);
   }
 }

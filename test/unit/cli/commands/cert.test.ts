@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { createCa, createLeaf, inspectCerts, type LeafArgs, lineOf } from '../../../../src/cli/commands/cert.js';
+import { createCa, createLeaf, inspectCerts, type LeafArgs, certificateRow } from '../../../../src/cli/commands/cert.js';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
 import { errorOf } from '../../rpc/fixture.js';
 
@@ -45,9 +45,9 @@ describe('seqctl cert', () => {
 
   it('writes over nothing, and makes none that outlasts its root', async () => {
     const before = readFileSync(at('a1.key'), 'utf8');
-    expect((await errorOf(createLeaf(leaf({}), output))).message).to.include('cannot be made: EEXIST');
+    expect((await errorOf(createLeaf(leaf({}), output))).message).to.match(/^cannot create .*: EEXIST/);
     expect(readFileSync(at('a1.key'), 'utf8')).to.equal(before);
-    expect((await errorOf(createLeaf(leaf({ name: 'long', days: 366 }), output))).message).to.include('--days 366 is longer than the root lasts');
+    expect((await errorOf(createLeaf(leaf({ name: 'long', days: 366 }), output))).message).to.include('--days 366 outlasts the CA');
     expect((await errorOf(createLeaf(leaf({ name: 'no/name' }), output))).message).to.include('--name must be 1 to 63 of');
     expect((await errorOf(createLeaf(leaf({ name: 'never', days: 0 }), output))).message).to.include('--days must be in [1, 36500], got 0');
     expect(existsSync(at('long.key'))).to.equal(false);
@@ -71,7 +71,7 @@ describe('seqctl cert', () => {
 
   it('knows what has expired and what does not count yet', () => {
     const one = new X509Certificate(readFileSync(at('a1.crt')));
-    const stateAt = (nowMs: number): string => lineOf(one, { file: 'x', nowMs, warnDays: 14 }).state;
+    const stateAt = (nowMs: number): string => certificateRow(one, { file: 'x', nowMs, warnDays: 14 }).state;
     const nowMs = Date.now();
     expect([-1, 0, 17, 31].map((days) => stateAt(nowMs + days * DAY_MS))).to.deep.equal(['not yet', 'good', 'ends soon', 'expired']);
   });

@@ -3,12 +3,15 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { COMMANDS, pathOf } from '../../../../src/cli/command-tree.js';
 import { completionScript, completionsFor, type CompletionSources } from '../../../../src/cli/commands/completion.js';
 import type { ConnectionFlags } from '../../../../src/cli/connection.js';
 import { need } from '../../../deploy/tools.js';
 
 const asked: string[] = [];
 const SOURCES: CompletionSources = {
+  commands: COMMANDS,
+  pathOf,
   help: (path) => Promise.resolve(path.length === 2 ? '  -n, --count  how many\n      --yes    mean it\n' : '      --help  Show help\n'),
   names: (kind, flags: ConnectionFlags) => {
     asked.push(`${kind} ${flags.endpoints ?? ''} ${flags.context ?? ''}`.trim());

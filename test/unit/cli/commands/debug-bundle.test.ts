@@ -13,7 +13,7 @@ import { ca, leaf } from '../../rpc/certificates.js';
 const PROBES: Probes = {
   clock: systemClock,
   syncTimes: () => Promise.resolve([1]),
-  room: () => ({ freeBytes: 2 ** 40, sizeBytes: 2 ** 41, isMemory: false }),
+  diskSpace: () => ({ freeBytes: 2 ** 40, sizeBytes: 2 ** 41, isMemory: false }),
   openFilesMax: () => 65_536,
   isClockSynced: () => Promise.resolve(true),
   timeDaemon: () => undefined,
@@ -28,23 +28,23 @@ describe('debug bundle', function () {
     return join(folder, name);
   };
 
-  it('is an archive that tar reads, names and bytes as they were', () => {
+  it('is an archive that tar reads, names and bytes as they were', async () => {
     const content = 'ü'.repeat(700);
     const archive = join(folder, 'a.tar');
     writeFileSync(
       archive,
-      tarOf(
-        [
-          { name: 'd/one.txt', content },
-          { name: 'd/empty', content: '' },
-        ],
-        1_000,
-      ),
+      await tarOf([
+        { name: 'd/one.txt', content },
+        { name: 'd/empty', content: '' },
+      ]),
     );
     expect(execFileSync('tar', ['-tf', archive], { encoding: 'utf8' })).to.equal('d/one.txt\nd/empty\n');
     expect(execFileSync('tar', ['-xOf', archive, 'd/one.txt'], { encoding: 'utf8' })).to.equal(content);
-    expect(() => tarOf([{ name: '/etc/x', content: '' }], 0)).to.throw('without a leading slash');
-    expect(() => tarOf([{ name: 'x'.repeat(101), content: '' }], 0)).to.throw('100 bytes');
+    const long = `d/${'x'.repeat(200)}/metrics.txt`;
+    writeFileSync(archive, await tarOf([{ name: long, content }]));
+    expect(execFileSync('tar', ['-tvf', archive], { encoding: 'utf8' }))
+      .to.match(/^-rw------- /)
+      .and.to.include(long);
   });
 
   it('has neither paths nor the words of a bad config', () => {
@@ -67,7 +67,7 @@ describe('debug bundle', function () {
     const args = { endpoints: ['127.0.0.1:1'], timeoutMs: 100, isTimeoutGiven: true, output: 'json', out, admins: [], configs: [config] } as const;
     await debugBundle(args, { output: { out: () => undefined, talk: () => undefined }, probes: PROBES });
     const all = execFileSync('tar', ['-xzOf', out], { encoding: 'utf8' });
-    expect(all).to.include('tls.cert is of alloc b, this is alloc c: stores refuse it');
+    expect(all).to.include('tls.cert was issued to alloc b, but this node is alloc c: stores refuse it');
     expect(all).not.to.include('PRIVATE KEY').and.not.to.include(own.key.split('\n')[1]).and.not.to.include('CERTIFICATE').and.not.to.include(folder);
   });
 
@@ -89,7 +89,7 @@ describe('debug bundle', function () {
     } as const;
     try {
       expect(await debugBundle(args, { output, probes: PROBES })).to.equal(0);
-      expect(talk).to.include('not in it: nodes.json').and.to.include('configs/1.json');
+      expect(talk).to.include('not collected: nodes.json').and.to.include('configs/1.json');
       const read = (name: string): string => execFileSync('tar', ['-xzOf', out, `seqsvr-debug/${name}`], { encoding: 'utf8' });
       expect(read(`http/${admin.replace(':', '_')}/metrics.txt`)).to.equal('page /metrics\n');
       expect(read(`http/${admin.replace(':', '_')}/readyz.txt`)).to.equal('page /readyz?verbose\n');

@@ -5,8 +5,8 @@ import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { systemRandom } from '../../../../src/base/random.js';
 import { doctor, examine } from '../../../../src/cli/commands/doctor.js';
-import * as judge from '../../../../src/cli/doctor/findings.js';
-import { type Finding, judgeRoom, type Verdict } from '../../../../src/daemon/alarms.js';
+import * as diagnose from '../../../../src/cli/doctor/findings.js';
+import { type Finding, checkDiskSpace, type DoctorResult } from '../../../../src/daemon/alarms.js';
 import { existingFolder, type Probes, realProbes, softLimitIn } from '../../../../src/cli/doctor/probes.js';
 import { CHRONY_SLEW_PPM, type TimeDaemon } from '../../../../src/cli/doctor/time-daemon.js';
 import { parseConfig } from '../../../../src/config/config.js';
@@ -16,7 +16,7 @@ const ROOM = { freeBytes: 2 ** 40, sizeBytes: 2 ** 41, isMemory: false };
 const PROBES: Probes = {
   clock: systemClock,
   syncTimes: () => Promise.resolve([1, 2, 3]),
-  room: () => ROOM,
+  diskSpace: () => ROOM,
   openFilesMax: () => 65_536,
   isClockSynced: () => Promise.resolve(true),
   timeDaemon: () => undefined,
@@ -29,37 +29,47 @@ const FORMER: LeaseTerms = { leaseMs: 3_000, driftPpm: 10_000, marginMs: 100 };
 
 describe('doctor', () => {
   const instant = (monoMs: number, wallMs: number, uptimeMs = monoMs) => ({ monoMs, wallMs, uptimeMs });
-  const rows: readonly [string, Finding, Verdict, string][] = [
-    ['a sound disk', judge.judgeSync([2, 1, 3], '/d', false), 'ok', 'median 2.00ms, worst 3.00ms'],
-    ['a disk that lies', judge.judgeSync([0.001, 0.002, 0.003], '/d', false), 'warn', 'implausibly fast'],
-    ['a slow disk', judge.judgeSync([30, 40, 50], '/d', false), 'warn', 'slow'],
-    ['a disk that stalls', judge.judgeSync([1, 1, 600], '/d', false), 'fail', 'election timeout'],
-    ['a disk that hangs', judge.judgeSync([], '/d', false), 'fail', 'no write'],
-    ['memory in the place of a disk', judge.judgeSync([1], '/d', true), 'fail', 'tmpfs'],
-    ['clocks that agree', judge.judgeClocks([instant(0, 1000), instant(100, 1100)]), 'ok', 'agree within 0.00ms'],
-    ['a wall clock that was set back', judge.judgeClocks([instant(0, 9000), instant(100, 1100)]), 'warn', 'wall clock jumped by -8000ms'],
-    ['a machine that slept', judge.judgeClocks([instant(0, 0), instant(100, 100, 5100)]), 'warn', 'uptime jumped by 5000ms'],
-    ['a clock that NTP keeps', judge.judgeNtp(true), 'ok', 'synchronized'],
-    ['a clock that nobody keeps', judge.judgeNtp(false), 'warn', 'not synchronized'],
-    ['a clock of which nobody knows', judge.judgeNtp(undefined), 'warn', 'cannot be seen'],
-    ['a lease that covers chrony', judge.judgeDrift(DEFAULT_LEASE_TERMS, CHRONY, true), 'ok', 'corrects a clock by up to 8.33%'],
-    ['a lease of 0.1.0 beside chrony', judge.judgeDrift(FORMER, CHRONY, true), 'warn', 'off by at most 1%; chrony on this machine'],
-    ['a lease of 0.1.0 in a container', judge.judgeDrift(FORMER, undefined, true), 'warn', 'chrony, which may keep this clock'],
-    ['a lease of 0.1.0 beside ntpd', judge.judgeDrift(FORMER, { name: 'ntpd', slewMaxPpm: 1_000 }, true), 'ok', 'up to 0.1%'],
-    ['enough files', judge.judgeOpenFiles(4096), 'ok', '4096'],
-    ['too few files', judge.judgeOpenFiles(1024), 'warn', '1024'],
-    ['room', judgeRoom(ROOM, '/d'), 'ok', 'MiB are free'],
-    ['little room', judgeRoom({ freeBytes: 2 ** 29, sizeBytes: 2 ** 40 }, '/d'), 'warn', '512 of'],
-    ['no room', judgeRoom({ freeBytes: 2 ** 20, sizeBytes: 2 ** 40 }, '/d'), 'fail', '1 of'],
-    ['a renewal that fits', judge.judgeTimes(parseConfig(ALLOC, 'a')), 'ok', '300ms x 4 = 1200ms'],
-    ['a renewal that is too slow', judge.judgeTimes(parseConfig(`${ALLOC}renewEvery: 1s\n`, 'a')), 'warn', '4000ms'],
-    ['a node that answers', judge.judgeReached({ address: 'h:1', error: '', tookMs: 1, version: '1' }, '1', true), 'ok', '1.00ms'],
-    ['a node far away', judge.judgeReached({ address: 'h:1', error: '', tookMs: 80, version: '1' }, '1', true), 'warn', '80ms'],
-    ['a node of another version', judge.judgeReached({ address: 'h:1', error: '', tookMs: 1, version: '2' }, '1', true), 'warn', 'this program is 1'],
-    ['a node that is silent', judge.judgeReached({ address: 'h:1', error: 'gone', tookMs: 1, version: undefined }, '1', true), 'fail', 'gone'],
+  const rows: readonly [string, Finding, DoctorResult, string][] = [
+    ['a sound disk', diagnose.checkFsync([2, 1, 3], '/d', false), 'ok', 'median 2.00ms, worst 3.00ms'],
+    ['a disk that lies', diagnose.checkFsync([0.001, 0.002, 0.003], '/d', false), 'warn', 'implausibly fast'],
+    ['a slow disk', diagnose.checkFsync([30, 40, 50], '/d', false), 'warn', 'slow'],
+    ['a disk that stalls', diagnose.checkFsync([1, 1, 600], '/d', false), 'fail', 'election timeout'],
+    ['a disk that hangs', diagnose.checkFsync([], '/d', false), 'fail', 'no write'],
+    ['memory in the place of a disk', diagnose.checkFsync([1], '/d', true), 'fail', 'tmpfs'],
+    ['clocks that agree', diagnose.checkClocks([instant(0, 1000), instant(100, 1100)]), 'ok', 'agree within 0.00ms'],
+    ['a wall clock that was set back', diagnose.checkClocks([instant(0, 9000), instant(100, 1100)]), 'warn', 'wall clock jumped by -8000ms'],
+    ['a machine that slept', diagnose.checkClocks([instant(0, 0), instant(100, 100, 5100)]), 'warn', 'uptime jumped by 5000ms'],
+    ['a clock that NTP keeps', diagnose.checkNtp(true), 'ok', 'synchronized'],
+    ['a clock that nobody keeps', diagnose.checkNtp(false), 'warn', 'not synchronized'],
+    ['a clock of which nobody knows', diagnose.checkNtp(undefined), 'warn', 'cannot be seen'],
+    ['a lease that covers chrony', diagnose.checkDrift(DEFAULT_LEASE_TERMS, CHRONY, true), 'ok', 'corrects a clock by up to 8.33%'],
+    ['a lease of 0.1.0 beside chrony', diagnose.checkDrift(FORMER, CHRONY, true), 'warn', 'off by at most 1%; chrony on this machine'],
+    ['a lease of 0.1.0 in a container', diagnose.checkDrift(FORMER, undefined, true), 'warn', 'chrony, which may keep this clock'],
+    ['a lease of 0.1.0 beside ntpd', diagnose.checkDrift(FORMER, { name: 'ntpd', slewMaxPpm: 1_000 }, true), 'ok', 'up to 0.1%'],
+    ['enough files', diagnose.checkOpenFiles(4096), 'ok', '4096'],
+    ['too few files', diagnose.checkOpenFiles(1024), 'warn', '1024'],
+    ['room', checkDiskSpace(ROOM, '/d'), 'ok', 'MiB are free'],
+    ['little room', checkDiskSpace({ freeBytes: 2 ** 29, sizeBytes: 2 ** 40 }, '/d'), 'warn', '512 of'],
+    ['no room', checkDiskSpace({ freeBytes: 2 ** 20, sizeBytes: 2 ** 40 }, '/d'), 'fail', '1 of'],
+    ['a renewal that fits', diagnose.checkLeaseTiming(parseConfig(ALLOC, 'a')), 'ok', '300ms x 4 = 1200ms'],
+    ['a renewal that is too slow', diagnose.checkLeaseTiming(parseConfig(`${ALLOC}renewEvery: 1s\n`, 'a')), 'warn', '4000ms'],
+    ['a node that answers', diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 1, version: '1' }, '1', true), 'ok', '1.00ms'],
+    ['a node far away', diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 80, version: '1' }, '1', true), 'warn', '80ms'],
+    [
+      'a node of another version',
+      diagnose.checkReachability({ address: 'h:1', error: '', tookMs: 1, version: '2' }, '1', true),
+      'warn',
+      'this program is 1',
+    ],
+    [
+      'a node that is silent',
+      diagnose.checkReachability({ address: 'h:1', error: 'gone', tookMs: 1, version: undefined }, '1', true),
+      'fail',
+      'gone',
+    ],
     [
       'a node that may not have started',
-      judge.judgeReached({ address: 'h:1', error: 'gone', tookMs: 1, version: undefined }, '1', false),
+      diagnose.checkReachability({ address: 'h:1', error: 'gone', tookMs: 1, version: undefined }, '1', false),
       'warn',
       'gone',
     ],
@@ -74,7 +84,7 @@ describe('doctor', () => {
 
   it('names the command that covers what corrects the clock', () => {
     const todo = (lease: LeaseTerms, slewMaxPpm: number, isCommitted = true): string =>
-      judge.judgeDrift(lease, { name: 'chrony', slewMaxPpm }, isCommitted).todo;
+      diagnose.checkDrift(lease, { name: 'chrony', slewMaxPpm }, isCommitted).todo;
     expect(todo(FORMER, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --lease 2600ms --drift 8.5%' covers it");
     expect(todo({ ...FORMER, leaseMs: 5_000 }, CHRONY_SLEW_PPM)).to.include("'seqctl lease set --drift 8.5%'");
     expect(todo(DEFAULT_LEASE_TERMS, 100_000)).to.include("'seqctl lease set --drift 10%'");
@@ -84,7 +94,7 @@ describe('doctor', () => {
 
   it('fails for a dependency below its floor', () => {
     const floor = { name: 'x', path: [], least: '2.0.0', why: 'it leaks' };
-    expect(judge.judgeDependencies([{ floor, version: '1.0.0', isHighEnough: false }])[0]).to.include({
+    expect(diagnose.checkDependencyVersions([{ floor, version: '1.0.0', isHighEnough: false }])[0]).to.include({
       verdict: 'fail',
       what: 'x 1.0.0 is below 2.0.0: it leaks',
     });

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { endpointLine } from '../../../../src/cli/commands/endpoint.js';
+import { endpointRow } from '../../../../src/cli/commands/endpoint.js';
 import type { NodeAnswer } from '../../../../src/cli/inspect.js';
 import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 
@@ -58,7 +58,7 @@ describe('endpoint view', () => {
     ['an AllocSvr with a lease', alloc(true), 'healthy', /^$/],
     ['an AllocSvr without one', alloc(false), 'unavailable', /no lease/],
     ['an AllocSvr that never registered', alloc(false, ''), 'unavailable', /not registered/],
-    ['a node of no role', answer(undefined), 'unknown', /does not say/],
+    ['a node of no role', answer(undefined), 'unknown', /does not report its role/],
     [
       'a port where nobody listens',
       { address: 'h:1', status: undefined, error: 'connect ECONNREFUSED', code: 'UNAVAILABLE' },
@@ -70,15 +70,15 @@ describe('endpoint view', () => {
   ];
   for (const [what, said, health, reason] of rows) {
     it(`calls ${what} ${health}`, () => {
-      const line = endpointLine(said, 1.6);
+      const line = endpointRow(said, 1.6);
       expect(line).to.include({ endpoint: 'h:1', health, tookMs: 2 });
       expect(line.reason).to.match(reason);
     });
   }
 
   it('shows how long the log is, and what a store is rather than its Raft role when it takes no part', () => {
-    expect(endpointLine(store(), 0)).to.include({ logEntries: 1_000n, state: 'follower', dataBytes: 3_500_000n, diskFreeBytes: 9_000_000n });
-    expect(endpointLine(store({ dataBytes: 0n, diskFreeBytes: 0n }), 0), 'an earlier version').not.to.have.any.keys('dataBytes', 'diskFreeBytes');
-    expect(endpointLine(store({ firstIndex: 0n, standing: 'quarantined' }), 0)).to.include({ logEntries: 0n, state: 'quarantined' });
+    expect(endpointRow(store(), 0)).to.include({ logEntries: 1_000n, state: 'follower', dataBytes: 3_500_000n, diskFreeBytes: 9_000_000n });
+    expect(endpointRow(store({ dataBytes: 0n, diskFreeBytes: 0n }), 0), 'an earlier version').not.to.have.any.keys('dataBytes', 'diskFreeBytes');
+    expect(endpointRow(store({ firstIndex: 0n, standing: 'quarantined' }), 0)).to.include({ logEntries: 0n, state: 'quarantined' });
   });
 });

@@ -14,8 +14,8 @@ function seen(name: string, appliedIndex: bigint, stateHash: string, change: Par
 
 function verdicts(...looks: readonly SeenStore[][]): string[] {
   const comparison = new HashComparison();
-  for (const look of looks) comparison.add(look);
-  return comparison.lines.map(({ name, verdict, comparedAt }) => `${name} ${verdict} ${comparedAt ?? '-'}`);
+  for (const poll of looks) comparison.add(poll);
+  return comparison.rows.map(({ name, verdict, comparedAt }) => `${name} ${verdict} ${comparedAt ?? '-'}`);
 }
 
 describe('comparison of state digests', () => {

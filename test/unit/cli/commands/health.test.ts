@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { exitOfHealth, type Health, healthOfAll } from '../../../../src/cli/commands/endpoint.js';
+import { exitOfHealth, type Health, combinedHealth } from '../../../../src/cli/inspect.js';
 
 describe('health', () => {
   const rows: readonly [readonly Health[], Health, number][] = [
@@ -14,7 +14,7 @@ describe('health', () => {
   ];
   for (const [all, one, exit] of rows) {
     it(`of ${all.length === 0 ? 'nothing' : all.join(' and ')} is ${one}, exit code ${exit}`, () => {
-      expect([healthOfAll(all), exitOfHealth(one)]).to.deep.equal([one, exit]);
+      expect([combinedHealth(all), exitOfHealth(one)]).to.deep.equal([one, exit]);
     });
   }
 });

@@ -128,10 +128,10 @@ describe('init', () => {
       const out = join(folder, 'none');
       expect(await failureOf(init({ ...args, out, isTls: true }, to)))
         .to.have.property('message')
-        .that.includes('--insecure is for ports without protection: give one');
+        .that.includes('--tls and --insecure cannot be used together');
       expect(await failureOf(init({ ...args, out, tlsDir: '/etc' }, to)))
         .to.have.property('message')
-        .that.includes('--tls-dir says where the certificates of --tls are');
+        .that.includes('--tls-dir requires --tls');
       const stores = parseNamed('--peers', 'admin=10.0.0.1:7071');
       expect(await failureOf(init({ ...args, out, isTls: true, insecure: false, stores }, to)))
         .to.have.property('message')

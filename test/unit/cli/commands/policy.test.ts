@@ -27,7 +27,7 @@ describe('policy set', () => {
   const wrong: readonly [Partial<PolicyFlags>, string][] = [
     [{ placement: 'random' }, "got 'random'"],
     [{ placement: 'primary-standby' }, 'at least one'],
-    [{ standby: 'c3' }, 'only with it'],
+    [{ standby: 'c3' }, 'other placements allow none'],
     [{ moves: 'many' }, "--moves must be a whole number, got 'many'"],
     [{ moves: '0' }, 'got 0'],
     [{ silentShare: '101' }, 'got 101'],

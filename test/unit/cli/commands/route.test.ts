@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { byTable, explainText, type Explanation, type LeaderWord } from '../../../../src/cli/commands/route.js';
+import { explainFromTable, explainText, type Explanation, type LeaderDetails } from '../../../../src/cli/commands/route.js';
 import { parseAllocId, parseUid, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 
@@ -39,14 +39,14 @@ const OWNER = {
   incarnation: '',
 };
 
-function explain(uid: string, leader: LeaderWord | undefined, leaderError = ''): string {
-  const explanation: Explanation = { ...byTable(TABLE, parseUid(uid)), leader, leaderError };
+function explain(uid: string, leader: LeaderDetails | undefined, leaderError = ''): string {
+  const explanation: Explanation = { ...explainFromTable(TABLE, parseUid(uid)), leader, leaderError };
   return explainText(explanation);
 }
 
 describe('route explain', () => {
   it('names slot, section, its uids up to the end of a short last one, and who serves it', () => {
-    expect(byTable(TABLE, parseUid('22'))).to.deep.include({
+    expect(explainFromTable(TABLE, parseUid('22'))).to.deep.include({
       section: 2,
       slot: 2,
       firstUid: 20n,

@@ -5,18 +5,18 @@ import type { Format } from '../../../../src/cli/output.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 /** What is seen at each look: a number, or why none. */
-type Look = bigint | SeqError;
+type Poll = bigint | SeqError;
 
-async function follow(looks: readonly Look[], { count, format = 'table' }: { readonly count?: number; readonly format?: Format } = {}) {
+async function follow(looks: readonly Poll[], { count, format = 'table' }: { readonly count?: number; readonly format?: Format } = {}) {
   const clock = new VirtualClock();
   const left = [...looks];
   const data: string[] = [];
   const told: string[] = [];
   const output = { out: (text: string) => void data.push(text), talk: (line: string) => void told.push(line) };
   const current = (): Promise<{ seq: bigint; exact: boolean }> => {
-    const look = left.shift();
-    if (look === undefined) throw new Error('it looked once too often');
-    return typeof look === 'bigint' ? Promise.resolve({ seq: look, exact: true }) : Promise.reject(look);
+    const poll = left.shift();
+    if (poll === undefined) throw new Error('it looked once too often');
+    return typeof poll === 'bigint' ? Promise.resolve({ seq: poll, exact: true }) : Promise.reject(poll);
   };
   const running = tail(42n, { current, clock, output }, { everyMs: 100, count, endMs: clock.nowMs() + looks.length * 100, format });
   let code: number | Error | undefined;
@@ -42,7 +42,7 @@ describe('seq tail', () => {
   it('tells an outage once, waits it out, and tells the next one again', async () => {
     const { code, data, told } = await follow([5n, OUTAGE, OUTAGE, 6n, OUTAGE, 7n]);
     expect([code, data]).to.deep.equal([0, ['5\n', '6\n', '7\n']]);
-    expect(told).to.deep.equal(Array.from({ length: 2 }, () => 'error UNAVAILABLE: nobody is there; still looking'));
+    expect(told).to.deep.equal(Array.from({ length: 2 }, () => 'error UNAVAILABLE: nobody is there; retrying'));
   });
 
   it('has exit code 3 when it saw nothing all the time', async () => {

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { storeRecover } from '../../../../src/cli/commands/store.js';
-import type { Voices } from '../../../../src/cli/terminal.js';
+import type { Streams } from '../../../../src/cli/terminal.js';
 import { RefusedError } from '../../../../src/daemon/exit.js';
 import {
   AdminServiceService,
@@ -13,7 +13,8 @@ import {
   type GetStatusRequest,
   GetStatusResponse,
 } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 
 const CLUSTER = 'c'.repeat(32);
 const NOTHING = Buffer.alloc(0);
@@ -22,7 +23,7 @@ describe('store recover', () => {
   let folder: string;
   const servers: GrpcServer[] = [];
   const said: string[] = [];
-  const voices: Voices = {
+  const streams: Streams = {
     output: { out: (text) => void said.push(text), talk: () => undefined },
     terminal: { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') },
   };
@@ -59,7 +60,7 @@ describe('store recover', () => {
     const own = `role: store\nname: a\ncluster: '${CLUSTER}'\nnodeId: 1\ndataDir: ${folder}\nlisten: '127.0.0.1:1'\npeerListen: '127.0.0.1:11'`;
     writeFileSync(config, `${own}\nmembers:\n${members.join('\n')}\n`);
     const args = { config, isForced: true, bump: undefined, confirm: CLUSTER, isDryRun: false, output: 'json' } as const;
-    return storeRecover(args, voices, () => Promise.resolve({ isDone: true }));
+    return storeRecover(args, streams, () => Promise.resolve({ isDone: true }));
   }
 
   it('is refused while another store of the cluster answers: it may have a majority yet', async () => {

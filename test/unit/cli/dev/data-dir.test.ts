@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { checkData, makeFolder, withData } from '../../../../src/cli/dev/data-dir.js';
+import { checkDataDir, makeFolder, withPathErrors } from '../../../../src/cli/dev/data-dir.js';
 
 describe('data of a dev cluster', function () {
   this.timeout(20_000);
@@ -23,27 +23,27 @@ describe('data of a dev cluster', function () {
   }
 
   it('may be missing, empty, ours, or what a start that was cut short left; and is only looked at', () => {
-    expect(checkData(join(root, 'a', 'b'))).to.equal(join(root, 'a', 'b'));
+    expect(checkDataDir(join(root, 'a', 'b'))).to.equal(join(root, 'a', 'b'));
     expect(readdirSync(root)).to.deep.equal([]);
-    expect(checkData(root)).to.equal(root);
+    expect(checkDataDir(root)).to.equal(root);
     for (const name of ['pid', 'pid.77', 'cluster.json.new']) writeFileSync(join(root, name), '');
-    expect(checkData(root)).to.equal(root);
+    expect(checkDataDir(root)).to.equal(root);
     for (const name of ['cluster.json', 'notes.txt']) writeFileSync(join(root, name), '');
-    expect(checkData(root)).to.equal(root);
+    expect(checkDataDir(root)).to.equal(root);
   });
 
   it('may be a volume of its own, fresh from mkfs', () => {
     mkdirSync(join(root, 'lost+found'));
-    expect(checkData(root)).to.equal(root);
+    expect(checkDataDir(root)).to.equal(root);
   });
 
   it('is not the current folder by a slip', () => {
-    expect(refusalOf(() => checkData(''))).to.include("got '': that names nothing");
+    expect(refusalOf(() => checkDataDir(''))).to.include("got '': the path is empty");
   });
 
   it('is not a folder of somebody else', () => {
     for (const name of ['photos', 'letters', 'pidgin', 'x']) mkdirSync(join(root, name));
-    expect(refusalOf(() => checkData(root)))
+    expect(refusalOf(() => checkDataDir(root)))
       .to.include(`got '${root}': it is not empty and has no cluster.json`)
       .and.to.include('letters, photos, pidgin');
   });
@@ -52,14 +52,14 @@ describe('data of a dev cluster', function () {
     const file = join(root, 'file');
     writeFileSync(file, '');
     for (const path of [file, join(file, 'data')])
-      expect(refusalOf(() => checkData(path)))
+      expect(refusalOf(() => checkDataDir(path)))
         .to.include(`got '${path}'`)
         .and.to.include('not a folder');
   });
 
   it('is not behind links that lead in a circle', () => {
     symlinkSync('loop', join(root, 'loop'));
-    expect(refusalOf(() => checkData(join(root, 'loop', 'data')))).to.include('ELOOP');
+    expect(refusalOf(() => checkDataDir(join(root, 'loop', 'data')))).to.include('ELOOP');
   });
 
   it('is not a folder that may not be written to', function () {
@@ -67,7 +67,7 @@ describe('data of a dev cluster', function () {
     const sealed = join(root, 'sealed');
     mkdirSync(sealed);
     chmodSync(sealed, 0o500);
-    expect(refusalOf(() => checkData(sealed))).to.include('EACCES');
+    expect(refusalOf(() => checkDataDir(sealed))).to.include('EACCES');
   });
 
   it('is made with the folders above it, or not at all', () => {
@@ -75,7 +75,7 @@ describe('data of a dev cluster', function () {
     makeFolder(join(root, 'a', 'b'));
     expect(readdirSync(join(root, 'a'))).to.deep.equal(['b']);
     symlinkSync('nowhere', join(root, 'dangling'));
-    expect(refusalOf(() => withData('x', () => makeFolder(join(root, 'dangling', 'data'))))).to.include('EEXIST');
+    expect(refusalOf(() => withPathErrors('x', () => makeFolder(join(root, 'dangling', 'data'))))).to.include('EEXIST');
     expect(() => makeFolder(join(root, 'new', 'n'.repeat(300)))).to.throw('ENAMETOOLONG');
     expect(readdirSync(root)).to.have.members(['a', 'dangling']);
   });
@@ -83,7 +83,7 @@ describe('data of a dev cluster', function () {
   it('keeps what is no matter of the path as it is', () => {
     const full = Object.assign(new Error('no space left'), { code: 'ENOSPC' });
     expect(() =>
-      withData('x', () => {
+      withPathErrors('x', () => {
         throw full;
       }),
     ).to.throw(full);

@@ -2,8 +2,9 @@ import { closeSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync,
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { LOOK_EVERY_MS, PidFile, watchData } from '../../../../src/cli/dev/data-dir.js';
-import { boundLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.js';
+import { CHECK_EVERY_MS, watchDataDir } from '../../../../src/cli/dev/data-dir.js';
+import { PidFile } from '../../../../src/cli/dev/pid-file.js';
+import { rotateLog, LOG_BYTES_MAX, openLog } from '../../../../src/daemon/supervisor.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 describe('the data folder of a running dev cluster', () => {
@@ -17,13 +18,13 @@ describe('the data folder of a running dev cluster', () => {
 
   it('has logs that are bounded while the nodes write to them, and keeps the last lines', async () => {
     const clock = new VirtualClock();
-    const watch = watchData({ clock, pidFile: { isInPlace: true }, logFiles: [log, join(folder, 'none.log')] });
+    const watch = watchDataDir({ clock, pidFile: { isOwned: true }, logFiles: [log, join(folder, 'none.log')] });
     const fd = openLog(log) as number;
     writeSync(fd, 'x'.repeat(LOG_BYTES_MAX));
-    await clock.elapse(LOOK_EVERY_MS);
+    await clock.elapse(CHECK_EVERY_MS);
     expect(readFileSync(log).length, 'as long as it may be').to.equal(LOG_BYTES_MAX);
     writeSync(fd, 'last\n');
-    await clock.elapse(LOOK_EVERY_MS);
+    await clock.elapse(CHECK_EVERY_MS);
     writeSync(fd, 'next\n');
     closeSync(fd);
     watch.stop();
@@ -39,7 +40,7 @@ describe('the data folder of a running dev cluster', () => {
     }
     expect([readFileSync(`${log}.1`, 'utf8'), readFileSync(log, 'utf8')]).to.deep.equal(['one', 'two']);
     expect(openLog(join(folder, 'deleted', 'a.log'))).to.equal('ignore');
-    boundLog(join(folder, 'deleted', 'a.log'));
+    rotateLog(join(folder, 'deleted', 'a.log'));
   });
 
   it('is missed when it is deleted, or another cluster was begun in its place', async () => {
@@ -48,10 +49,10 @@ describe('the data folder of a running dev cluster', () => {
     for (const isBegunAgain of [false, true]) {
       mkdirSync(data);
       const pidFile = PidFile.acquire(join(data, 'pid'));
-      const watch = watchData({ clock, pidFile, logFiles: [] });
+      const watch = watchDataDir({ clock, pidFile, logFiles: [] });
       let reason: string | undefined;
       void watch.gone.then((why) => (reason = why));
-      await clock.elapse(LOOK_EVERY_MS * 3);
+      await clock.elapse(CHECK_EVERY_MS * 3);
       expect(reason).to.equal(undefined);
       rmSync(data, { recursive: true });
       let others: string | undefined;
@@ -60,7 +61,7 @@ describe('the data folder of a running dev cluster', () => {
         others = JSON.stringify({ pid: 1, startedAt: '', children: [] });
         writeFileSync(join(data, 'pid'), others);
       }
-      await clock.elapse(LOOK_EVERY_MS);
+      await clock.elapse(CHECK_EVERY_MS);
       expect(reason).to.equal('its data folder was deleted');
       watch.stop();
       pidFile.setChildren([1, 2]);

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'chai';
-import { isAlive, markOf, type ProcessMark } from '../../../../src/cli/dev/data-dir.js';
+import { isAlive, identityOf, type ProcessIdentity } from '../../../../src/cli/dev/pid-file.js';
 import { anyFreePort } from '../../../../src/cli/dev/proxy.js';
 
 /** The compiled program: what users run, and what the supervisor gives to its children. */
@@ -77,14 +77,14 @@ describe('seqsvr dev', function () {
     const afterKill = await next();
     expect(afterKill > one + 1n).to.equal(true);
 
-    const children: ProcessMark[] = JSON.parse(readFileSync(join(data, 'pid'), 'utf8')).children;
+    const children: ProcessIdentity[] = JSON.parse(readFileSync(join(data, 'pid'), 'utf8')).children;
     expect(children.filter(isAlive)).to.have.length(3);
     first.process.kill('SIGKILL');
     await eventually(() => !children.some(isAlive));
 
     const second = await start();
     expect((await next()) > afterKill).to.equal(true);
-    const marks = [...second.pids.values()].map(markOf);
+    const marks = [...second.pids.values()].map(identityOf);
     second.process.kill('SIGINT');
     const [code] = await once(second.process, 'exit');
     expect(code, second.text()).to.equal(0);

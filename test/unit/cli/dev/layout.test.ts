@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { checkPort, checkStores, configOf, layOut, newRecord, parseRecord, portSlotsOf } from '../../../../src/cli/dev/layout.js';
+import { checkPort, checkStores, configOf, layOut, newRecord, parseRecord, portCandidatesOf } from '../../../../src/cli/dev/layout.js';
 import { type AllocConfig, parseConfig, type StoreConfig } from '../../../../src/config/config.js';
 
 const CLUSTER_ID = 'f'.repeat(32);
@@ -12,7 +12,7 @@ describe('dev layout', () => {
   });
 
   it('offers each listener its remembered port, then the usual one, then others, and any at last', () => {
-    const slots = portSlotsOf(layOut({ stores: 1, allocs: 1 }), { ports: { 'store-1': 9000 }, basePort: 7070 });
+    const slots = portCandidatesOf(layOut({ stores: 1, allocs: 1 }), { ports: { 'store-1': 9000 }, basePort: 7070 });
     expect(slots.map(({ listener, candidates }) => [listener, ...candidates.slice(0, 3), candidates.at(-1)])).to.deep.equal([
       ['store-1', 9000, 7071, 7170, 0],
       ['store-1-peer', 7081, 7170, 7171, 0],
@@ -23,20 +23,20 @@ describe('dev layout', () => {
   });
 
   it('gives no two listeners the same usual port, at the largest sizes', () => {
-    const usual = portSlotsOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(({ candidates }) => candidates[0]);
+    const usual = portCandidatesOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(({ candidates }) => candidates[0]);
     expect(new Set(usual).size).to.equal(5 + 5 + 16 + 16 + 1);
     expect(usual).not.to.include(7070);
   });
 
   it('stays below the ports that a kernel gives to outgoing connections', () => {
-    const [slot] = portSlotsOf(layOut({ stores: 1, allocs: 1 }), { ports: {}, basePort: 32_760 });
+    const [slot] = portCandidatesOf(layOut({ stores: 1, allocs: 1 }), { ports: {}, basePort: 32_760 });
     expect(slot?.candidates).to.deep.equal([32_761, 0]);
   });
 
   it('writes configs that a node accepts, with one list of members for all stores', () => {
     const nodes = layOut({ stores: 3, allocs: 1 });
     const ports = Object.fromEntries(
-      portSlotsOf(nodes, { ports: {}, basePort: 7070 }).map(({ listener, candidates }) => [listener, candidates[0] ?? 0]),
+      portCandidatesOf(nodes, { ports: {}, basePort: 7070 }).map(({ listener, candidates }) => [listener, candidates[0] ?? 0]),
     );
     const configs = nodes.map((node) => parseConfig(configOf(node, { record: RECORD, nodes, ports, dataDir: `/data/${node.name}` }), node.name));
     const stores = configs.slice(0, 3) as StoreConfig[];
@@ -65,7 +65,7 @@ describe('dev layout', () => {
   }
 
   it('keeps the number of stores that the data was made with, and says so', () => {
-    expect(() => checkStores(RECORD, 5)).to.throw(SeqError, 'made with --stores 3 and keeps them');
+    expect(() => checkStores(RECORD, 5)).to.throw(SeqError, 'made with --stores 3 and a restart cannot change the Raft membership');
     expect(() => checkStores(RECORD, 3)).not.to.throw();
     expect(() => checkStores(RECORD, undefined)).not.to.throw();
   });

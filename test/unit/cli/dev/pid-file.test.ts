@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { isAlive, markOf, PidFile } from '../../../../src/cli/dev/data-dir.js';
+import { isAlive, identityOf, PidFile } from '../../../../src/cli/dev/pid-file.js';
 
 describe('pid file', function () {
   this.timeout(20_000);
@@ -41,18 +41,18 @@ describe('pid file', function () {
 
   it('refuses while the process that holds it lives, and names it', () => {
     const pid = living();
-    writeFileSync(path, JSON.stringify({ ...markOf(pid), children: [] }));
+    writeFileSync(path, JSON.stringify({ ...identityOf(pid), children: [] }));
     expect(() => PidFile.acquire(path)).to.throw(SeqError, `pid ${pid}`);
     expect(JSON.parse(readFileSync(path, 'utf8')).pid).to.equal(pid);
   });
 
   it('refuses a second holder in the same process', () => {
     PidFile.acquire(path);
-    if (markOf(process.pid).startedAt !== '') expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
+    if (identityOf(process.pid).startedAt !== '') expect(() => PidFile.acquire(path)).to.throw(SeqError, 'another seqsvr dev');
   });
 
   it('takes over from a dead process and tells of the children it left', async () => {
-    const orphan = markOf(living());
+    const orphan = identityOf(living());
     writeFileSync(path, JSON.stringify({ pid: await dead(), startedAt: 'then', children: [orphan] }));
     const file = PidFile.acquire(path);
     expect(file.orphans).to.deep.equal([orphan]);
@@ -62,7 +62,7 @@ describe('pid file', function () {
 
   it('takes over when the pid was given to another process since', function () {
     const pid = living();
-    if (markOf(pid).startedAt === '') this.skip();
+    if (identityOf(pid).startedAt === '') this.skip();
     writeFileSync(path, JSON.stringify({ pid, startedAt: 'before that', children: [] }));
     expect(PidFile.acquire(path).orphans).to.deep.equal([]);
   });
@@ -80,7 +80,7 @@ describe('pid file', function () {
     const pid = living();
     file.setChildren([pid]);
     const content = JSON.parse(readFileSync(path, 'utf8'));
-    expect([content.pid, content.children]).to.deep.equal([process.pid, [markOf(pid)]]);
+    expect([content.pid, content.children]).to.deep.equal([process.pid, [identityOf(pid)]]);
   });
 
   it('leaves nothing behind when released', () => {

@@ -3,18 +3,18 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
-import { anyFreePort, FrontDoor, isPortFree } from '../../../../src/cli/dev/proxy.js';
+import { anyFreePort, TcpProxy, isPortFree } from '../../../../src/cli/dev/proxy.js';
 
-describe('front door', () => {
+describe('TcpProxy', () => {
   const closers: (() => unknown)[] = [];
   afterEach(async () => {
     for (const close of closers.splice(0).reverse()) await close();
   });
 
-  async function open(targets: () => readonly number[]): Promise<FrontDoor> {
-    const door = await FrontDoor.open({ port: 0, targets, clock: systemClock });
-    closers.push(() => door.close());
-    return door;
+  async function open(targets: () => readonly number[]): Promise<TcpProxy> {
+    const proxy = await TcpProxy.open({ port: 0, targets, clock: systemClock });
+    closers.push(() => proxy.close());
+    return proxy;
   }
 
   /** A server that answers each chunk with its own name in front. */
@@ -32,8 +32,8 @@ describe('front door', () => {
     return { port: (server.address() as AddressInfo).port, sockets, server };
   }
 
-  async function ask(door: FrontDoor, text: string): Promise<string> {
-    const socket = connect(door.port, '127.0.0.1');
+  async function ask(proxy: TcpProxy, text: string): Promise<string> {
+    const socket = connect(proxy.port, '127.0.0.1');
     closers.push(() => socket.destroy());
     socket.on('error', () => undefined);
     socket.write(text);
@@ -49,25 +49,25 @@ describe('front door', () => {
 
   it('takes turns over those that serve', async () => {
     const [a, b] = [await backend('a'), await backend('b')];
-    const door = await open(() => [a.port, b.port]);
-    const answers = [await ask(door, '1'), await ask(door, '1'), await ask(door, '1'), await ask(door, '1')];
+    const proxy = await open(() => [a.port, b.port]);
+    const answers = [await ask(proxy, '1'), await ask(proxy, '1'), await ask(proxy, '1'), await ask(proxy, '1')];
     expect(answers.toSorted()).to.deep.equal(['a:1', 'a:1', 'b:1', 'b:1']);
   });
 
   it('goes on to the next when one does not accept, and loses no byte of the caller', async () => {
     const free = await anyFreePort();
     const { port } = await backend('b');
-    const door = await open(() => [free, free, port]);
-    for (let turn = 0; turn < 3; turn += 1) expect(await ask(door, 'x'.repeat(1000))).to.equal(`b:${'x'.repeat(1000)}`);
+    const proxy = await open(() => [free, free, port]);
+    for (let turn = 0; turn < 3; turn += 1) expect(await ask(proxy, 'x'.repeat(1000))).to.equal(`b:${'x'.repeat(1000)}`);
   });
 
   it('asks anew for each connection who serves', async () => {
     const [a, b] = [await backend('a'), await backend('b')];
     let targets = [a.port];
-    const door = await open(() => targets);
-    expect(await ask(door, '1')).to.equal('a:1');
+    const proxy = await open(() => targets);
+    expect(await ask(proxy, '1')).to.equal('a:1');
     targets = [b.port];
-    expect(await ask(door, '1')).to.equal('b:1');
+    expect(await ask(proxy, '1')).to.equal('b:1');
   });
 
   it('closes a connection at once when nobody serves', async () => {
@@ -76,8 +76,8 @@ describe('front door', () => {
 
   it('closes the caller when the AllocSvr behind it dies, so that it connects again', async () => {
     const { port, sockets } = await backend('a');
-    const door = await open(() => [port]);
-    const socket = connect(door.port, '127.0.0.1');
+    const proxy = await open(() => [port]);
+    const socket = connect(proxy.port, '127.0.0.1');
     socket.write('1');
     await once(socket, 'data');
     for (const one of sockets) one.destroy();
@@ -86,9 +86,9 @@ describe('front door', () => {
 
   it('closes the connection behind when the caller goes without a goodbye', async () => {
     const { port, server } = await backend('a');
-    const door = await open(() => [port]);
+    const proxy = await open(() => [port]);
     const accepted = once(server, 'connection');
-    const socket = connect(door.port, '127.0.0.1');
+    const socket = connect(proxy.port, '127.0.0.1');
     const [behind] = (await accepted) as [Socket];
     const closed = once(behind, 'close');
     socket.resetAndDestroy();
@@ -97,7 +97,7 @@ describe('front door', () => {
 
   it('refuses a port in use by its number', async () => {
     const { port } = await backend('a');
-    const refusal = await FrontDoor.open({ port, targets: () => [], clock: systemClock }).then(
+    const refusal = await TcpProxy.open({ port, targets: () => [], clock: systemClock }).then(
       () => undefined,
       (error: unknown) => error,
     );

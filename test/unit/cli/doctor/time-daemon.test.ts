@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 import { CHRONY_SLEW_PPM, findTimeDaemon } from '../../../../src/cli/doctor/time-daemon.js';
 
-describe('the program that keeps the clock', () => {
+describe('findTimeDaemon', () => {
   let root: string;
   beforeEach(() => (root = mkdtempSync(join(tmpdir(), 'seqsvr-time-daemon-'))));
   afterEach(() => rmSync(root, { recursive: true }));

@@ -7,22 +7,22 @@ import { systemRandom as random } from '../../../../src/base/random.js';
 import { makeCa } from '../../../../src/cli/cert/x509.js';
 import { examine } from '../../../../src/cli/commands/doctor.js';
 import type { Probes } from '../../../../src/cli/doctor/probes.js';
-import { judgeTls, type TlsTexts, type TlsUse } from '../../../../src/cli/doctor/tls.js';
+import { checkTlsSetup, type TlsTexts, type TlsSetup } from '../../../../src/cli/doctor/tls.js';
 import { ca, DAY_MS, leaf, nowMs, strangers } from '../../rpc/certificates.js';
 
-const USE: TlsUse = { key: 'tls', files: { ca: '' }, owner: { role: 'alloc', name: 'a1' }, host: '127.0.0.1' };
+const USE: TlsSetup = { key: 'tls', files: { ca: '' }, owner: { role: 'alloc', name: 'a1' }, host: '127.0.0.1' };
 const lasting = (days: number) => ({ validity: { fromMs: nowMs - DAY_MS, toMs: nowMs + days * DAY_MS + 60_000 } });
 const root = await makeCa({ name: 'old', ...lasting(365), random });
 const older = await makeCa({ name: 'older', ...lasting(2), random });
 const own = await leaf({ role: 'alloc', name: 'a1' }, { by: root, ...lasting(90) });
 const GOOD: TlsTexts = { ca: root.cert, ...own, keyMode: 0o100600 };
 
-describe('what the doctor says of TLS', () => {
+describe('the TLS checks of doctor', () => {
   it('is one line when all is well: whose certificate it is, and for how long', () => {
-    expect(judgeTls(USE, GOOD, nowMs)).to.deep.equal([
+    expect(checkTlsSetup(USE, GOOD, nowMs)).to.deep.equal([
       { check: 'tls', verdict: 'ok', what: 'tls: seqsvr://alloc/a1, days left: 90; 1 root', todo: '' },
     ]);
-    expect(judgeTls({ ...USE, key: '' }, { ca: root.cert, cert: undefined, key: undefined, keyMode: undefined }, nowMs)[0]).to.include({
+    expect(checkTlsSetup({ ...USE, key: '' }, { ca: root.cert, cert: undefined, key: undefined, keyMode: undefined }, nowMs)[0]).to.include({
       verdict: 'ok',
       what: 'the files of this command: no certificate of its own; 1 root',
     });
@@ -32,20 +32,20 @@ describe('what the doctor says of TLS', () => {
     leaf({ role: 'alloc', name }, { by: root, ...options });
   const rows: readonly [string, Partial<TlsTexts> | Promise<Partial<TlsTexts>>, 'warn' | 'fail', string][] = [
     ['a certificate that ends soon', made(lasting(13)), 'warn', 'days left: 13'],
-    ['one that has ended', made(lasting(-0.5)), 'fail', 'tls.cert: a1 counts from '],
-    ['a root that ends soon', { ca: root.cert + older.cert }, 'warn', 'tls.ca: CN=older ends on '],
-    ['the key of another one', { key: ca.key }, 'fail', 'tls.key is not the key of tls.cert: it is that of another certificate'],
+    ['one that has ended', made(lasting(-0.5)), 'fail', 'tls.cert: a1 is valid from '],
+    ['a root that ends soon', { ca: root.cert + older.cert }, 'warn', 'tls.ca: CN=older expires on '],
+    ['the key of another one', { key: ca.key }, 'fail', 'tls.key is not the key of tls.cert: it belongs to another certificate'],
     ['a key that is none', { key: 'x' }, 'fail', 'tls.key: there is no private key in it'],
-    ['a root that did not sign it', { ca: strangers.cert }, 'fail', 'no root in tls.ca vouches for it'],
-    ['the certificate of another node', made({}, 'a2'), 'fail', 'tls.cert is of alloc a2, this is alloc a1: stores refuse it'],
+    ['a root that did not sign it', { ca: strangers.cert }, 'fail', 'it does not chain to any root in tls.ca'],
+    ['the certificate of another node', made({}, 'a2'), 'fail', 'tls.cert was issued to alloc a2, but this node is alloc a1: stores refuse it'],
     ['one that names nobody', leaf({ role: 'root' as 'admin', name: 'a1' }, { by: root }), 'fail', 'has no URI seqsvr://ROLE/NAME'],
     ['one for other hosts', made({ hosts: ['10.0.0.1', 'a1.example'] }), 'fail', 'tls.cert does not name 127.0.0.1'],
-    ['a key that everybody reads', { keyMode: 0o100644 }, 'fail', 'everybody on this machine can read tls.key'],
+    ['a key that everybody reads', { keyMode: 0o100644 }, 'fail', 'every user on this machine can read or modify tls.key'],
     ['a file without a certificate', { ca: 'x' }, 'fail', 'tls.ca: there is no certificate in it'],
   ];
   for (const [what, change, verdict, words] of rows) {
     it(`is ${verdict} for ${what}, with what to do`, async () => {
-      const found = judgeTls(USE, { ...GOOD, ...(await change) }, nowMs);
+      const found = checkTlsSetup(USE, { ...GOOD, ...(await change) }, nowMs);
       const finding = found.find((one) => one.what.includes(words));
       expect(finding?.verdict, JSON.stringify(found)).to.equal(verdict);
       expect(finding?.todo).not.to.equal('');
@@ -54,7 +54,7 @@ describe('what the doctor says of TLS', () => {
 
   it('follows the certificates between a node and its root, in whichever order', () => {
     // A root that may sign no other root signs none; one that is given as between its own leaf and itself is passed over.
-    expect(judgeTls(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal('ok');
+    expect(checkTlsSetup(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal('ok');
   });
 
   it('looks at all files of a config, and names keys of the config and never paths', async () => {
@@ -72,7 +72,7 @@ describe('what the doctor says of TLS', () => {
       const look = async (config: string) => examine({ parts: ['tls'], config, folder: undefined, endpoints: [] }, probes);
       const found = [...(await look(write('a.yaml', textOf(key)))), ...(await look(write('b.yaml', textOf(join(folder, 'none')))))];
       expect(found.map(({ verdict, what }) => `${verdict} ${what}`)).to.deep.equal([
-        'fail everybody on this machine can read tls.key, or change it',
+        'fail every user on this machine can read or modify tls.key',
         'fail tls.key cannot be read: ENOENT',
       ]);
       expect(JSON.stringify(found)).not.to.include('hidden');

@@ -19,7 +19,7 @@ const GIVEN_COME: Readonly<Record<string, Readonly<Record<string, bigint>> | str
   'one-row-per-message.csv': { 800: 1_000n },
   'quoted-blank-first.csv': { 42: 5_000n, 43: 7_000n },
   'semicolons.csv': { 42: 5_000n },
-  'seq-too-far.csv': 'seq-too-far.csv:2: uid 604 stands at 0, and an import lifts by at most 70368744177664',
+  'seq-too-far.csv': 'seq-too-far.csv:2: uid 604 is at 0, and an import advances by at most 70368744177664',
   'thousands.tsv': { 42: 1_234_567n, 43: 2_345_678n },
   'uid-outside-of-set.csv': "uid-outside-of-set.csv:3: uid must be in this cluster's range",
   'workbook.xlsx': 'workbook.xlsx is an Excel workbook: save the sheet as CSV',
@@ -90,7 +90,7 @@ describe('seqctl import', () => {
     const rows = Array.from({ length: 3_000 }, (_, at) => `${at},${at + 1}`);
     await refused(['--file', fileOf(`${rows.join('\n')}\n7,x\n`)], ':3001: a number handed out must be');
     await refused(['--file', fileOf(`${rows.join('\n')}\n${LAST_UID + 1n},7\n`)], ':3001: uid must be in');
-    await refused(['--file', fileOf('1,9223372036854775807'), '--margin', '1'], ':1: uid 1: 9223372036854775807 and a margin of 1 pass');
+    await refused(['--file', fileOf('1,9223372036854775807'), '--margin', '1'], ':1: uid 1: 9223372036854775807 and a margin of 1 exceed');
   });
 
   it('compares with what a source has counted meanwhile, and with all that it had before', async () => {

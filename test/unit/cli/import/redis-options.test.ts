@@ -5,7 +5,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { parseRedis, REDIS_PASSWORD_VARIABLE, type RedisFlags, redisName } from '../../../../src/cli/import/redis-options.js';
 
-describe('where a Redis is', () => {
+describe('parseRedis', () => {
   const password = process.env[REDIS_PASSWORD_VARIABLE];
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-redis-options-'));
 
@@ -46,7 +46,7 @@ describe('where a Redis is', () => {
     const ca = join(folder, 'ca.crt');
     writeFileSync(ca, 'PEM\n');
     expect(parse('db:1', { 'redis-ca': ca }).tls).to.deep.equal({ ca: 'PEM\n' });
-    expect(refusal(() => parse('redis://db:1', { 'redis-ca': ca }))).to.contain('say rediss:// and not redis://');
+    expect(refusal(() => parse('redis://db:1', { 'redis-ca': ca }))).to.contain('use rediss:// instead of redis://');
     expect(refusal(() => parse('db:1', { 'redis-key': join(folder, 'none') }))).to.contain('cannot be read');
   });
 
@@ -55,7 +55,7 @@ describe('where a Redis is', () => {
       ['db', {}, 'an address is host:port'],
       ['redis://alice:sec#ret@db:1', {}, '--redis is host:port, or a URL'],
       ['redis://db/x', {}, "the database in the URL of --redis must be a whole number, got 'x'"],
-      ['redis://db/3', { 'redis-db': '2' }, '--redis-db says 2, and the URL of --redis 3'],
+      ['redis://db/3', { 'redis-db': '2' }, '--redis-db is 2, but the URL of --redis selects 3'],
       ['db:1', { 'redis-db': 'x' }, "--redis-db must be a whole number, got 'x'"],
     ] as const)
       expect(

@@ -70,16 +70,19 @@ describe('an import from Redis', () => {
   it('is refused for all that may be a counter and is not read', async () => {
     for (const [change, why] of [
       [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': 'x' }, "INVALID_ARGUMENT redis key 'seq:7': a number handed out must be"],
-      [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('WRONGTYPE') }, "INVALID_ARGUMENT redis key 'seq:7' holds no number"],
+      [
+        { ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('WRONGTYPE') },
+        "INVALID_ARGUMENT redis key 'seq:7' holds a list, a hash or another type instead of a number",
+      ],
       [
         { ...STANDALONE, [SCAN]: ['0', ['seq:al']], 'get seq:al': '5' },
-        "INVALID_ARGUMENT redis key 'seq:al' holds the number '5', and 'al' is no uid",
+        "INVALID_ARGUMENT redis key 'seq:al' holds the number '5', and 'al' is not a uid",
       ],
       [{ ...STANDALONE, [SCAN]: ['0', ['seq:7']], 'get seq:7': new Error('NOPERM no') }, 'INVALID_ARGUMENT redis at 127.0.0.1'],
       [{ ...STANDALONE, [SCAN]: new Error('NOAUTH no') }, "answered 'NOAUTH no'"],
       [{ ...STANDALONE, [SCAN]: new Error('LOADING wait') }, 'UNAVAILABLE redis at 127.0.0.1'],
       [{ ...STANDALONE, [SCAN]: 'hang up' }, 'UNAVAILABLE redis at 127.0.0.1'],
-      [GONE, 'is a replica that has lost its master: its numbers are old'],
+      [GONE, 'is a replica that has lost its master: its data may be stale'],
     ] as const) {
       script = change;
       expect(await imported(), why).to.contain(why);
@@ -117,7 +120,7 @@ describe('an import from Redis', () => {
     script = { ...cluster, 'cluster NODES': () => nodes(askedBefore() ? '0-8000 8001-16383' : '0-16383') };
     expect(await imported()).to.contain('UNAVAILABLE slots of the Redis Cluster are moving');
     script = { ...cluster, 'cluster NODES': nodes('0-16383') };
-    expect(await imported({ database: 1 })).to.contain('a Redis Cluster has database 0 alone');
+    expect(await imported({ database: 1 })).to.contain('a Redis Cluster has only database 0');
     heard = [];
     expect(await imported()).to.equal('7:5');
     expect(heard.filter((command) => command === 'cluster NODES').length, 'before and after').to.equal(2);

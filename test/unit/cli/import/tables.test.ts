@@ -1,7 +1,8 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Pair } from '../../../../src/cli/import/counters.js';
-import { pairsOf, printedBy } from '../../../../src/cli/import/tables.js';
+import { readCommandOutput } from '../../../../src/cli/import/input.js';
+import { pairsOf } from '../../../../src/cli/import/tables.js';
 
 /** What a table holds: `uid:number`, one after the other. */
 type Read = string;
@@ -65,12 +66,12 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   [
     'a name that the query forgot',
     '\\N\t9000\n1\t5000\n',
-    { refused: "list:1: a uid must be a whole number in [0, 2^64), got '\\N': the query found nothing there" },
+    { refused: "list:1: a uid must be a whole number in [0, 2^64), got '\\N': the query returned NULL" },
   ],
   [
     'the same from mysql',
     'CASE biz_tag WHEN 1 THEN 1 END\tmax_id\nNULL\t9000\n',
-    { refused: "list:2: a uid must be a whole number in [0, 2^64), got 'NULL': the query found nothing" },
+    { refused: "list:2: a uid must be a whole number in [0, 2^64), got 'NULL': the query returned NULL" },
   ],
   ['a blank before the first uid', '" 42",5000\n43,7000\n', TWO],
   ['an apostrophe before the first uid', "'42,5000\n43,7000\n", { refused: 'list:1: a uid must be' }],
@@ -174,7 +175,7 @@ describe('pairs that a command prints', () => {
 });
 
 function printed(command: string): AsyncGenerator<Pair> {
-  return pairsOf({ chunks: printedBy(command), name: 'list' });
+  return pairsOf({ chunks: readCommandOutput(command), name: 'list' });
 }
 
 async function drain(pairs: AsyncIterable<Pair>): Promise<string> {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
-import { ageOf, pauseMs, snapshotList } from '../../../../src/cli/snapshot/schedule.js';
+import { ageOf, nextDelayMs, snapshotList } from '../../../../src/cli/snapshot/schedule.js';
 import { backupName } from '../../../../src/store/snapshot/retention.js';
 import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.js';
 import { TestFolder } from '../../store/storage/disk.js';
@@ -9,7 +9,7 @@ const DAY_MS = 86_400_000;
 
 describe('the time between two backups', () => {
   it('is the interval, and a minute at most after one that failed', () => {
-    expect([DAY_MS, 30_000].map((everyMs) => [pauseMs(everyMs, false), pauseMs(everyMs, true)])).to.deep.equal([
+    expect([DAY_MS, 30_000].map((everyMs) => [nextDelayMs(everyMs, false), nextDelayMs(everyMs, true)])).to.deep.equal([
       [DAY_MS, 60_000],
       [30_000, 30_000],
     ]);

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { RouteRefresh } from '../../../../src/client/routing/table.js';
+import { RouteRefresh } from '../../../../src/client/routing/route-refresh.js';
 import type { CallOptions } from '../../../../src/rpc/client/channel.js';
 import { expectIdle } from '../../idle.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -8,84 +8,84 @@ import { VirtualClock } from '../../virtual-clock.js';
 
 describe('client/route-refresh', () => {
   it('asks one node, and no other once it has answered', async () => {
-    const world = new World(['a:1', 'b:1', 'c:1']);
-    expect(await world.route.refresh()).to.equal(undefined);
-    await world.clock.elapse(1_000);
-    expect(world.asked).to.have.length(1);
-    expect(world.clock.timerCount).to.equal(0);
+    const fixture = new Fixture(['a:1', 'b:1', 'c:1']);
+    expect(await fixture.route.refresh()).to.equal(undefined);
+    await fixture.clock.elapse(1_000);
+    expect(fixture.asked).to.have.length(1);
+    expect(fixture.clock.timerCount).to.equal(0);
   });
 
   it('is one fetch however many ask for it', async () => {
-    const world = new World(['a:1']);
-    await Promise.all(Array.from({ length: 100 }, () => world.route.refresh()));
-    expect(world.asked).to.have.length(1);
+    const fixture = new Fixture(['a:1']);
+    await Promise.all(Array.from({ length: 100 }, () => fixture.route.refresh()));
+    expect(fixture.asked).to.have.length(1);
   });
 
   it('fetches at most every 50 ms, and always after it was asked to', async () => {
-    const world = new World(['a:1']);
-    await world.route.refresh();
+    const fixture = new Fixture(['a:1']);
+    await fixture.route.refresh();
     let isDone = false;
-    const again = world.route.refresh().then(() => (isDone = true));
-    await world.clock.elapse(49);
+    const again = fixture.route.refresh().then(() => (isDone = true));
+    await fixture.clock.elapse(49);
     expect(isDone).to.equal(false);
-    await world.clock.elapse(1);
+    await fixture.clock.elapse(1);
     await again;
-    expect(world.asked).to.have.length(2);
+    expect(fixture.asked).to.have.length(2);
   });
 
   it('finds the one seed that lives among dead ones, whatever the dice', async () => {
     for (let seed = 0; seed < 30; seed++) {
-      const world = new World(['a:1', 'b:1', 'c:1', 'd:1'], { seed, dead: ['a:1', 'b:1', 'c:1'] });
-      expect(await world.route.refresh()).to.equal(undefined);
-      expect(world.asked).to.include('d:1');
+      const fixture = new Fixture(['a:1', 'b:1', 'c:1', 'd:1'], { seed, dead: ['a:1', 'b:1', 'c:1'] });
+      expect(await fixture.route.refresh()).to.equal(undefined);
+      expect(fixture.asked).to.include('d:1');
     }
   });
 
   it('asks another seed beside one that hangs, without waiting for its deadline', async () => {
-    const world = new World(['a:1', 'b:1', 'c:1'], { hanging: ['a:1', 'b:1'] });
-    const startMs = world.clock.nowMs();
+    const fixture = new Fixture(['a:1', 'b:1', 'c:1'], { hanging: ['a:1', 'b:1'] });
+    const startMs = fixture.clock.nowMs();
     let doneAtMs = 0;
-    void world.route.refresh().then(() => (doneAtMs = world.clock.nowMs()));
-    await world.clock.elapse(1_000);
+    void fixture.route.refresh().then(() => (doneAtMs = fixture.clock.nowMs()));
+    await fixture.clock.elapse(1_000);
     expect(doneAtMs - startMs).to.be.at.most(200);
-    await expectIdle(() => world.route.refresh(), world.clock);
+    await expectIdle(() => fixture.route.refresh(), fixture.clock);
   });
 
   it('says what went wrong when nobody answers, and that nothing was handed out', async () => {
-    const world = new World(['a:1', 'b:1'], { dead: ['a:1', 'b:1'] });
-    expect(await world.route.refresh()).to.include({ code: 'UNAVAILABLE', definite: true });
-    await expectIdle(() => world.route.refresh(), world.clock);
-    expect(world.route.isRunning).to.equal(false);
+    const fixture = new Fixture(['a:1', 'b:1'], { dead: ['a:1', 'b:1'] });
+    expect(await fixture.route.refresh()).to.include({ code: 'UNAVAILABLE', definite: true });
+    await expectIdle(() => fixture.route.refresh(), fixture.clock);
+    expect(fixture.route.isRunning).to.equal(false);
   });
 
   it('prefers an error that may pass to one that will not', async () => {
     for (let seed = 0; seed < 10; seed++) {
-      const world = new World(['a:1', 'b:1'], { seed, dead: ['a:1'], foreign: ['b:1'] });
-      expect((await world.route.refresh())?.code).to.equal('UNAVAILABLE');
+      const fixture = new Fixture(['a:1', 'b:1'], { seed, dead: ['a:1'], foreign: ['b:1'] });
+      expect((await fixture.route.refresh())?.code).to.equal('UNAVAILABLE');
     }
-    const foreign = new World(['a:1'], { foreign: ['a:1'] });
+    const foreign = new Fixture(['a:1'], { foreign: ['a:1'] });
     expect((await foreign.route.refresh())?.code).to.equal('PROTOCOL');
   });
 
   it('asks the nodes that failed last time only after all others', async () => {
     for (let seed = 0; seed < 20; seed++) {
-      const world = new World(['a:1', 'b:1', 'c:1'], { seed, failing: ['a:1', 'c:1'] });
-      await world.route.refresh();
-      expect(world.asked).to.deep.equal(['b:1']);
+      const fixture = new Fixture(['a:1', 'b:1', 'c:1'], { seed, failing: ['a:1', 'c:1'] });
+      await fixture.route.refresh();
+      expect(fixture.asked).to.deep.equal(['b:1']);
     }
   });
 
   it('asks nodes of the table too, so that a client outlives its seeds', async () => {
-    const world = new World(['a:1'], { dead: ['a:1'], known: ['x:1', 'y:1'] });
-    expect(await world.route.refresh()).to.equal(undefined);
+    const fixture = new Fixture(['a:1'], { dead: ['a:1'], known: ['x:1', 'y:1'] });
+    expect(await fixture.route.refresh()).to.equal(undefined);
   });
 
   it('ends when the client is closed', async () => {
-    const world = new World(['a:1'], { hanging: ['a:1'] });
-    const refresh = world.route.refresh();
-    world.route.close();
+    const fixture = new Fixture(['a:1'], { hanging: ['a:1'] });
+    const refresh = fixture.route.refresh();
+    fixture.route.close();
     await refresh;
-    await expectIdle(world.clock);
+    await expectIdle(fixture.clock);
   });
 });
 
@@ -98,7 +98,7 @@ interface Behaviour {
   readonly known?: readonly string[];
 }
 
-class World {
+class Fixture {
   readonly clock = new VirtualClock();
   readonly asked: string[] = [];
   readonly route: RouteRefresh;
@@ -113,7 +113,7 @@ class World {
       known: () => how.known ?? [],
       onFailure: () => undefined,
       isFailing: (address) => how.failing?.includes(address) === true,
-      ask: (address, options) => this.#ask(address, options),
+      fetchFrom: (address, options) => this.#ask(address, options),
     });
   }
 

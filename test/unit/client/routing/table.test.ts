@@ -4,7 +4,7 @@ import { parseUid } from '../../../../src/model/ids.js';
 import { diffTables } from '../../../../src/model/routing-delta.js';
 import { tableOf } from '../tables.js';
 
-describe('client/routing-cache', () => {
+describe('RoutingCache', () => {
   it('knows nobody before the first table', () => {
     const cache = new RoutingCache();
     expect(cache.pick(parseUid(5))).to.equal(undefined);
@@ -14,7 +14,7 @@ describe('client/routing-cache', () => {
 
   it('picks the owner of the section in which the uid lies', () => {
     const cache = new RoutingCache();
-    cache.absorb(tableOf(1, ['a:1', 'b:1', '']));
+    cache.apply(tableOf(1, ['a:1', 'b:1', '']));
     expect(cache.pick(parseUid(99))).to.equal('a:1');
     expect(cache.pick(parseUid(100))).to.equal('b:1');
     expect(cache.pick(parseUid(200))).to.equal(undefined);
@@ -30,8 +30,8 @@ describe('client/routing-cache', () => {
   ]) {
     it(title, () => {
       const cache = new RoutingCache();
-      cache.absorb(tableOf(5, ['old:1']));
-      expect(cache.absorb(tableOf(version, ['new:1'], generation))).to.equal(isTaken);
+      cache.apply(tableOf(5, ['old:1']));
+      expect(cache.apply(tableOf(version, ['new:1'], generation))).to.equal(isTaken);
       expect(cache.pick(parseUid(0))).to.equal(isTaken ? 'new:1' : 'old:1');
     });
   }
@@ -39,17 +39,17 @@ describe('client/routing-cache', () => {
   it('takes what changed since the table in use, drops what is older, and says when only a whole table helps', () => {
     const [one, two, three] = [tableOf(1, ['a:1', 'b:1']), tableOf(2, ['a:1', 'c:1']), tableOf(3, ['d:1', 'c:1'])];
     const cache = new RoutingCache();
-    expect(cache.absorbDelta(diffTables(one, two)!), 'without a table').to.equal('misfit');
-    cache.absorb(one);
-    expect(cache.absorbDelta(diffTables(two, three)!), 'of a table that it never had').to.equal('misfit');
-    expect(cache.absorbDelta(diffTables(one, two)!)).to.equal(true);
+    expect(cache.applyDelta(diffTables(one, two)!), 'without a table').to.equal('mismatch');
+    cache.apply(one);
+    expect(cache.applyDelta(diffTables(two, three)!), 'of a table that it never had').to.equal('mismatch');
+    expect(cache.applyDelta(diffTables(one, two)!)).to.equal(true);
     expect([cache.pick(parseUid(0)), cache.pick(parseUid(100)), cache.version.value]).to.deep.equal(['a:1', 'c:1', 2]);
-    expect(cache.absorbDelta(diffTables(one, two)!), 'again').to.equal(false);
+    expect(cache.applyDelta(diffTables(one, two)!), 'again').to.equal(false);
   });
 
   it('refuses a uid outside the set with the value and the range', () => {
     const cache = new RoutingCache();
-    cache.absorb(tableOf(1, ['a:1']));
+    cache.apply(tableOf(1, ['a:1']));
     expect(() => cache.pick(parseUid(100)))
       .to.throw(/\[0, 99\], got 100/)
       .with.property('code', 'INVALID_ARGUMENT');
@@ -57,8 +57,8 @@ describe('client/routing-cache', () => {
 
   it('refuses the table of another cluster, told by its geometry', () => {
     const cache = new RoutingCache();
-    cache.absorb(tableOf(1, ['a:1']));
-    expect(() => cache.absorb(tableOf(2, ['x:1', 'y:1'])))
+    cache.apply(tableOf(1, ['a:1']));
+    expect(() => cache.apply(tableOf(2, ['x:1', 'y:1'])))
       .to.throw(/another cluster/)
       .with.property('code', 'PROTOCOL');
     expect(cache.pick(parseUid(0))).to.equal('a:1');

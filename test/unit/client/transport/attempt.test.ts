@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { Stopper } from '../../../../src/base/cancellation.js';
+import { Canceller } from '../../../../src/base/cancellation.js';
 import { SeqError, type SeqErrorOptions } from '../../../../src/base/errors.js';
 import { RoutingCache } from '../../../../src/client/routing/table.js';
 import { Attempts } from '../../../../src/client/transport/attempt.js';
@@ -14,17 +14,17 @@ import { fakeChannels, type FakeStream } from '../fake-stream.js';
 import { tableOf } from '../tables.js';
 
 const OPTIONS = { timeoutMs: 100 };
-const SCOPE: AttemptScope = { stopError: undefined, signal: new Stopper(), attempt: () => ({ ...OPTIONS, signal: new Stopper() }) };
+const SCOPE: AttemptScope = { stopError: undefined, signal: new Canceller(), attempt: () => ({ ...OPTIONS, signal: new Canceller() }) };
 const UID = parseUid(5);
 
 describe('client/attempt', () => {
   it('sends the version of its table, and none while it has none', async () => {
-    const world = new World({ seqs: [1n] });
-    await world.attempts.next('a:1', { uid: UID, count: 1 }, SCOPE);
-    world.cache.absorb(tableOf(3, ['a:1']));
+    const fixture = new Fixture({ seqs: [1n] });
+    await fixture.attempts.next('a:1', { uid: UID, count: 1 }, SCOPE);
+    fixture.cache.apply(tableOf(3, ['a:1']));
     // Another uid: the same number twice for one would not be believed.
-    await world.attempts.next('a:1', { uid: parseUid(6), count: 1 }, SCOPE);
-    expect(world.requests.map((request) => request.routingVersion)).to.deep.equal([undefined, { generation: 7n, value: 3n }]);
+    await fixture.attempts.next('a:1', { uid: parseUid(6), count: 1 }, SCOPE);
+    expect(fixture.requests.map((request) => request.routingVersion)).to.deep.equal([undefined, { generation: 7n, value: 3n }]);
   });
 
   for (const { title, reply } of [
@@ -35,23 +35,23 @@ describe('client/attempt', () => {
     { title: 'an answer for another place', reply: { seqs: [1n], places: [1] } },
   ]) {
     it(`refuses ${title} as PROTOCOL, and says that numbers may be lost`, async () => {
-      const world = new World(reply);
-      const error = await outcome(world.attempts.next('a:1', { uid: UID, count: 5 }, SCOPE));
+      const fixture = new Fixture(reply);
+      const error = await outcome(fixture.attempts.next('a:1', { uid: UID, count: 5 }, SCOPE));
       expect(error).to.include({ code: 'PROTOCOL', maybeAllocated: true, endpoint: 'a:1', attempts: 1 });
-      await world.idle();
+      await fixture.idle();
     });
   }
 
   it('refuses a nextMany answer with another number of items', async () => {
     const error = await outcome(
-      new World({ seqs: [1n] }).attempts.nextMany('a:1', [UID, UID], SCOPE).then(([item]) => Promise.reject(item as SeqError)),
+      new Fixture({ seqs: [1n] }).attempts.nextMany('a:1', [UID, UID], SCOPE).then(([item]) => Promise.reject(item as SeqError)),
     );
     expect(error?.message).to.include('1 answers for a frame of 2');
   });
 
   it('turns the errors of items into SeqErrors that know who was asked', async () => {
     const detail = { code: 'NOT_OWNER', definite: true, retryAfterMs: 0, redirectId: 'b', redirectAddress: 'b:1', message: 'moved' };
-    const [one, two] = await new World({ seqs: [9n, 0n], errors: [{ places: [1], error: detail }] }).attempts.nextMany('a:1', [UID, UID], SCOPE);
+    const [one, two] = await new Fixture({ seqs: [9n, 0n], errors: [{ places: [1], error: detail }] }).attempts.nextMany('a:1', [UID, UID], SCOPE);
     expect(one).to.equal(9n);
     expect(two).to.include({ code: 'NOT_OWNER', endpoint: 'a:1', attempts: 1 });
     expect((two as SeqError).redirect).to.deep.equal({ id: 'b', address: 'b:1' });
@@ -77,19 +77,19 @@ describe('client/attempt', () => {
       { code: 'OUT_OF_RANGE', definite: true, outcomes: [undefined] },
       { code: 'ABORTED', definite: false, outcomes: [] },
     ] as const) {
-      const world = new World(new SeqError(code, 'so it was', { definite }));
-      await outcome(world.attempts.current('a:1', { uid: UID }, SCOPE));
-      expect(world.outcomes).to.deep.equal(outcomes);
-      await world.idle();
+      const fixture = new Fixture(new SeqError(code, 'so it was', { definite }));
+      await outcome(fixture.attempts.current('a:1', { uid: UID }, SCOPE));
+      expect(fixture.outcomes).to.deep.equal(outcomes);
+      await fixture.idle();
     }
   });
 
   it('keeps the table that a reply brings, and tells of it once', async () => {
-    const world = new World({ seqs: [1n], routing: tableToWire(tableOf(2, ['b:1'])) });
-    await world.attempts.current('a:1', { uid: UID }, SCOPE);
-    await world.attempts.current('a:1', { uid: UID }, SCOPE);
-    expect(world.tables).to.deep.equal(['0.0 -> 7.2']);
-    expect(world.cache.pick(UID)).to.equal('b:1');
+    const fixture = new Fixture({ seqs: [1n], routing: tableToWire(tableOf(2, ['b:1'])) });
+    await fixture.attempts.current('a:1', { uid: UID }, SCOPE);
+    await fixture.attempts.current('a:1', { uid: UID }, SCOPE);
+    expect(fixture.tables).to.deep.equal(['0.0 -> 7.2']);
+    expect(fixture.cache.pick(UID)).to.equal('b:1');
   });
 
   for (const { title, table } of [
@@ -100,51 +100,51 @@ describe('client/attempt', () => {
     { title: 'a set that cannot be', table: { ...tableToWire(tableOf(2, ['b:1'])), geometry: { firstUid: 5n, lastUid: 1n, uidsPerSection: 1 } } },
   ]) {
     it(`drops a table with ${title}: an error of GetRoute, none of a call`, async () => {
-      const world = new World({ seqs: [1n], routing: table });
-      expect((await outcome(world.attempts.getRoute('a:1', OPTIONS)))?.code).to.equal('PROTOCOL');
-      expect((await world.attempts.current('a:1', { uid: UID }, SCOPE)).seq).to.equal(1n);
-      expect(world.cache.table).to.equal(undefined);
-      expect(world.outcomes).to.include('PROTOCOL');
-      await world.idle();
+      const fixture = new Fixture({ seqs: [1n], routing: table });
+      expect((await outcome(fixture.attempts.getRoute('a:1', OPTIONS)))?.code).to.equal('PROTOCOL');
+      expect((await fixture.attempts.current('a:1', { uid: UID }, SCOPE)).seq).to.equal(1n);
+      expect(fixture.cache.table).to.equal(undefined);
+      expect(fixture.outcomes).to.include('PROTOCOL');
+      await fixture.idle();
     });
   }
 
   it('does not take "yours is as new" for an answer while it has no table', async () => {
-    const world = new World({});
-    expect(await outcome(world.attempts.getRoute('a:1', OPTIONS))).to.include({ code: 'UNAVAILABLE', definite: true });
-    world.cache.absorb(tableOf(1, ['a:1']));
-    expect(await outcome(world.attempts.getRoute('a:1', OPTIONS))).to.equal(undefined);
-    await world.idle();
+    const fixture = new Fixture({});
+    expect(await outcome(fixture.attempts.getRoute('a:1', OPTIONS))).to.include({ code: 'UNAVAILABLE', definite: true });
+    fixture.cache.apply(tableOf(1, ['a:1']));
+    expect(await outcome(fixture.attempts.getRoute('a:1', OPTIONS))).to.equal(undefined);
+    await fixture.idle();
   });
 });
 
-describe('client/attempt, what it has seen', () => {
+describe('client/attempt, watermarks', () => {
   const OTHER = parseUid(6);
-  let world: World;
-  const next = () => world.attempts.next('a:1', { uid: UID, count: 1 }, SCOPE);
-  const current = () => world.attempts.current('a:1', { uid: UID }, SCOPE);
+  let fixture: Fixture;
+  const next = () => fixture.attempts.next('a:1', { uid: UID, count: 1 }, SCOPE);
+  const current = () => fixture.attempts.current('a:1', { uid: UID }, SCOPE);
 
   beforeEach(async () => {
-    world = new World({ seqs: [7n], epoch: 4n });
-    world.cache.absorb(tableOf(1, ['a:1']));
-    await world.attempts.next('a:1', { uid: UID, count: 3 }, SCOPE);
+    fixture = new Fixture({ seqs: [7n], epoch: 4n });
+    fixture.cache.apply(tableOf(1, ['a:1']));
+    await fixture.attempts.next('a:1', { uid: UID, count: 3 }, SCOPE);
   });
 
   it('goes with every call as its floor: the highest number of that very uid', async () => {
-    world.reply = { seqs: [10n], epoch: 4n };
+    fixture.reply = { seqs: [10n], epoch: 4n };
     await next();
-    world.reply = { seqs: [12n], epoch: 4n };
+    fixture.reply = { seqs: [12n], epoch: 4n };
     await current();
-    world.reply = {
+    fixture.reply = {
       seqs: [13n, 1n],
       epoch: 4n,
     };
-    await world.attempts.nextMany('a:1', [UID, OTHER], SCOPE);
-    world.reply = { seqs: [2n], epoch: 4n };
-    await world.attempts.next('a:1', { uid: OTHER, count: 1 }, SCOPE);
-    world.reply = { seqs: [3n, 14n], epoch: 4n };
-    await world.attempts.nextMany('a:1', [parseUid(43n), UID], SCOPE);
-    expect(world.requests.map(({ floors, floorPlaces }) => ({ floors, floorPlaces }))).to.deep.equal([
+    await fixture.attempts.nextMany('a:1', [UID, OTHER], SCOPE);
+    fixture.reply = { seqs: [2n], epoch: 4n };
+    await fixture.attempts.next('a:1', { uid: OTHER, count: 1 }, SCOPE);
+    fixture.reply = { seqs: [3n, 14n], epoch: 4n };
+    await fixture.attempts.nextMany('a:1', [parseUid(43n), UID], SCOPE);
+    expect(fixture.requests.map(({ floors, floorPlaces }) => ({ floors, floorPlaces }))).to.deep.equal([
       { floors: [], floorPlaces: [] },
       { floors: [9n], floorPlaces: [] },
       { floors: [10n], floorPlaces: [] },
@@ -155,65 +155,65 @@ describe('client/attempt, what it has seen', () => {
   });
 
   it('gives way to a higher floor that the call brings, for that call alone', async () => {
-    const withFloor = (floor: bigint) => world.attempts.next('a:1', { uid: UID, count: 1, floor }, SCOPE);
-    world.reply = { seqs: [2n ** 33n + 2n], epoch: 4n };
+    const withFloor = (floor: bigint) => fixture.attempts.next('a:1', { uid: UID, count: 1, floor }, SCOPE);
+    fixture.reply = { seqs: [2n ** 33n + 2n], epoch: 4n };
     expect(await withFloor(2n ** 33n + 1n)).to.deep.equal({ first: 2n ** 33n + 2n, last: 2n ** 33n + 2n });
-    world.reply = { seqs: [2n ** 33n + 3n], epoch: 4n };
+    fixture.reply = { seqs: [2n ** 33n + 3n], epoch: 4n };
     await withFloor(5n);
-    world.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
+    fixture.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
     expect(await outcome(withFloor(2n ** 33n + 4n)), 'at the floor').to.include({ code: 'UNAVAILABLE', definite: false });
-    world.reply = { seqs: [7n], epoch: 4n };
-    await world.attempts.current('a:1', { uid: OTHER, floor: 7n }, SCOPE);
-    expect(world.requests.map(({ floors }) => floors)).to.deep.equal([[], [2n ** 33n + 1n], [2n ** 33n + 2n], [2n ** 33n + 4n], [7n]]);
-    world.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
+    fixture.reply = { seqs: [7n], epoch: 4n };
+    await fixture.attempts.current('a:1', { uid: OTHER, floor: 7n }, SCOPE);
+    expect(fixture.requests.map(({ floors }) => floors)).to.deep.equal([[], [2n ** 33n + 1n], [2n ** 33n + 2n], [2n ** 33n + 4n], [7n]]);
+    fixture.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
     expect((await next()).first, 'a floor that a caller named is not what was seen').to.equal(2n ** 33n + 4n);
-    await world.idle();
+    await fixture.idle();
   });
 
   it('is above every number that is believed: one at it or below is no answer, but a reason to try again', async () => {
     for (const seq of [9n, 8n]) {
-      world.reply = { seqs: [seq], epoch: 4n };
+      fixture.reply = { seqs: [seq], epoch: 4n };
       expect(await outcome(next()), `${seq}`).to.include({ code: 'UNAVAILABLE', retryable: true, definite: false });
     }
-    world.reply = {
+    fixture.reply = {
       seqs: [10n, 9n],
       epoch: 4n,
     };
-    const [above, below] = await world.attempts.nextMany('a:1', [UID, UID], SCOPE);
+    const [above, below] = await fixture.attempts.nextMany('a:1', [UID, UID], SCOPE);
     expect([above, (below as SeqError).code]).to.deep.equal([10n, 'UNAVAILABLE']);
-    world.reply = { seqs: [9n], epoch: 4n };
+    fixture.reply = { seqs: [9n], epoch: 4n };
     expect(await outcome(current())).to.include({ code: 'UNAVAILABLE' });
-    await world.idle();
+    await fixture.idle();
   });
 
   it('is no more than was handed out: an upper bound is no floor', async () => {
-    world.reply = { seqs: [500n], inexact: [0], epoch: 5n };
+    fixture.reply = { seqs: [500n], inexact: [0], epoch: 5n };
     expect(await current()).to.deep.equal({ seq: 500n, exact: false });
-    world.reply = { seqs: [10n], epoch: 5n };
+    fixture.reply = { seqs: [10n], epoch: 5n };
     expect(await next()).to.deep.equal({ first: 10n, last: 10n });
   });
 
   it('is also a number that a server calls an upper bound, when it was asked for', async () => {
-    world.reply = { seqs: [40n], inexact: [0], epoch: 5n };
+    fixture.reply = { seqs: [40n], inexact: [0], epoch: 5n };
     expect(await next()).to.deep.equal({ first: 40n, last: 40n });
-    world.reply = { seqs: [30n], epoch: 5n };
+    fixture.reply = { seqs: [30n], epoch: 5n };
     expect(await outcome(next())).to.include({ code: 'UNAVAILABLE' });
-    await world.idle();
+    await fixture.idle();
   });
 
   it('is an epoch, too: an answer of a former owner is not believed, however high its number', async () => {
-    world.reply = { seqs: [20n], epoch: 5n };
+    fixture.reply = { seqs: [20n], epoch: 5n };
     await next();
-    world.reply = { seqs: [30n], epoch: 4n };
+    fixture.reply = { seqs: [30n], epoch: 4n };
     expect(await outcome(next())).to.include({ code: 'UNAVAILABLE', retryable: true });
-    world.reply = { seqs: [21n], epoch: 5n };
+    fixture.reply = { seqs: [21n], epoch: 5n };
     expect(await next()).to.deep.equal({ first: 21n, last: 21n });
-    await world.idle();
+    await fixture.idle();
   });
 });
 
 /** Every call gets `reply`, or fails with it. */
-class World {
+class Fixture {
   readonly clock = new SkippingClock();
   readonly cache = new RoutingCache();
   readonly requests: OpsFrame[] = [];
@@ -259,13 +259,13 @@ class World {
   }
 }
 
-const worlds: World[] = [];
+const worlds: Fixture[] = [];
 afterEach(() => {
   for (const { attempts } of worlds.splice(0)) attempts.close(new SeqError('CLOSED', 'the test is over'));
 });
 
 function failing(code: 'NOT_OWNER' | 'PROTOCOL' | 'CLOSED', options: SeqErrorOptions, message = 'so it was'): Attempts {
-  return new World(new SeqError(code, message, options)).attempts;
+  return new Fixture(new SeqError(code, message, options)).attempts;
 }
 
 async function outcome(promise: Promise<unknown>): Promise<SeqError | undefined> {

@@ -1,109 +1,116 @@
 import { expect } from 'chai';
 import { bytesOf } from '../memory-storage.js';
-import { codeOf, DriverStage, TICK_MS, watch } from './fixture.js';
+import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 
 const ELECTION_MS = 10 * TICK_MS;
 
-describe('RaftDriver, a disk that hangs (raft.md hazard 11)', () => {
+describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
   it('makes a leader hand over after an election timeout, and nothing that was acknowledged is lost', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
     leader.storage.hold();
-    const fate = watch(leader.driver.propose(bytesOf('a')));
-    await stage.clock.elapse(ELECTION_MS - TICK_MS);
+    const outcome = watch(leader.driver.propose(bytesOf('a')));
+    await fixture.clock.elapse(ELECTION_MS - TICK_MS);
     expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal(['leader', []]);
-    await stage.clock.elapse(TICK_MS * 3);
-    expect(stage.leader!.id).to.not.equal(leader.id);
+    await fixture.clock.elapse(TICK_MS * 3);
+    expect(fixture.leader!.id).to.not.equal(leader.id);
     expect(leader.events.flatMap((event) => (event.type === 'diskStalled' ? [[event.forMs, event.isLeader]] : []))).to.deep.equal([
       [ELECTION_MS, true],
     ]);
-    expect([stage.leader!.machine.commands, leader.driver.core.leaderId]).to.deep.equal([['a'], stage.leader!.id]);
-    expect(codeOf(fate.error), 'it was committed, and not applied here').to.equal('UNAVAILABLE unknown');
+    expect([fixture.leader!.machine.commands, leader.driver.core.leaderId]).to.deep.equal([['a'], fixture.leader!.id]);
+    expect(codeOf(outcome.error), 'it was committed, and not applied here').to.equal('UNAVAILABLE unknown');
+    await fixture.expectRecovery();
   });
 
   it('lets it follow again when the disk is back', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
     leader.storage.hold();
     void watch(leader.driver.propose(bytesOf('a')));
-    await stage.clock.elapse(ELECTION_MS * 2);
-    const next = stage.leader!;
-    const fate = watch(next.driver.propose(bytesOf('b')));
-    await stage.clock.elapse(TICK_MS * 2);
-    expect(fate.value?.result).to.equal('B');
+    await fixture.clock.elapse(ELECTION_MS * 2);
+    const next = fixture.leader!;
+    const outcome = watch(next.driver.propose(bytesOf('b')));
+    await fixture.clock.elapse(TICK_MS * 2);
+    expect(outcome.value?.result).to.equal('B');
     leader.storage.release();
-    await stage.clock.elapse(TICK_MS * 5);
-    expect([leader.machine.commands, leader.fatal, stage.leader]).to.deep.equal([['a', 'b'], [], next]);
+    await fixture.clock.elapse(TICK_MS * 5);
+    expect([leader.machine.commands, leader.fatal, fixture.leader]).to.deep.equal([['a', 'b'], [], next]);
+    await fixture.expectRecovery();
   });
 
   it('makes a leader that nobody takes over from give up after two election timeouts', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
-    stage.isLost = ({ type }) => type === 'timeoutNow';
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    fixture.isLost = ({ type }) => type === 'timeoutNow';
     leader.storage.hold();
     void watch(leader.driver.propose(bytesOf('a')));
-    await stage.clock.elapse(ELECTION_MS * 2 - TICK_MS);
+    await fixture.clock.elapse(ELECTION_MS * 2 - TICK_MS);
     expect(leader.driver.core.role).to.equal('leader');
-    await stage.clock.elapse(TICK_MS * 2);
+    await fixture.clock.elapse(TICK_MS * 2);
     expect(leader.driver.core.role).to.not.equal('leader');
-    await stage.clock.elapse(ELECTION_MS * 3);
-    expect(stage.leader!.id).to.not.equal(leader.id);
+    await fixture.clock.elapse(ELECTION_MS * 3);
+    expect(fixture.leader!.id).to.not.equal(leader.id);
+    await fixture.expectRecovery();
   });
 
   it('makes a leader without a successor give up at once', async () => {
-    const stage = new DriverStage(1);
-    const { driver, storage } = await stage.begin();
+    const fixture = new DriverFixture(1);
+    const { driver, storage } = await fixture.begin();
     storage.hold();
-    const fate = watch(driver.propose(bytesOf('a')));
-    await stage.clock.elapse(ELECTION_MS + TICK_MS);
-    expect([driver.core.role === 'leader', codeOf(fate.error)]).to.deep.equal([false, 'UNAVAILABLE unknown']);
+    const outcome = watch(driver.propose(bytesOf('a')));
+    await fixture.clock.elapse(ELECTION_MS + TICK_MS);
+    expect([driver.core.role === 'leader', codeOf(outcome.error)]).to.deep.equal([false, 'UNAVAILABLE unknown']);
     storage.release();
-    await stage.clock.elapse(ELECTION_MS * 3);
+    await fixture.clock.elapse(ELECTION_MS * 3);
     expect(driver.isReadyLeader).to.equal(true);
+    await fixture.expectRecovery();
   });
 
   it('of a follower is told of once, and disturbs nobody', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
-    const follower = stage.followerOf(leader);
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    const follower = fixture.followerOf(leader);
     follower.storage.hold();
-    const fate = watch(leader.driver.propose(bytesOf('a')));
-    await stage.clock.elapse(ELECTION_MS * 3);
+    const outcome = watch(leader.driver.propose(bytesOf('a')));
+    await fixture.clock.elapse(ELECTION_MS * 3);
     expect(follower.events.flatMap((event) => (event.type === 'diskStalled' ? [event.isLeader] : []))).to.deep.equal([false]);
-    expect([fate.value?.result, leader.driver.core.role, leader.driver.core.term]).to.deep.equal(['A', 'leader', 1]);
+    expect([outcome.value?.result, leader.driver.core.role, leader.driver.core.term]).to.deep.equal(['A', 'leader', 1]);
     follower.storage.release();
-    await stage.clock.elapse(TICK_MS * 3);
+    await fixture.clock.elapse(TICK_MS * 3);
     expect(follower.machine.commands).to.deep.equal(['a']);
+    await fixture.expectRecovery();
   });
 
   it('that hangs again is told of again', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
-    const follower = stage.followerOf(leader);
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    const follower = fixture.followerOf(leader);
     for (const text of ['a', 'b']) {
       follower.storage.hold();
       void leader.driver.propose(bytesOf(text));
-      await stage.clock.elapse(ELECTION_MS * 2);
+      await fixture.clock.elapse(ELECTION_MS * 2);
       follower.storage.release();
-      await stage.clock.elapse(TICK_MS * 3);
+      await fixture.clock.elapse(TICK_MS * 3);
     }
     expect(follower.events.filter(({ type }) => type === 'diskStalled')).to.have.length(2);
+    await fixture.expectRecovery();
   });
 
   it('is no reason while it is idle: only a write under way counts', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
-    await stage.clock.elapse(ELECTION_MS * 5);
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    await fixture.clock.elapse(ELECTION_MS * 5);
     expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal(['leader', []]);
   });
 
   it('does not stop the quorum check: a leader that nobody hears steps down meanwhile', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
-    stage.isolate(leader.id);
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    fixture.isolate(leader.id);
     leader.storage.hold();
     void watch(leader.driver.propose(bytesOf('a')));
-    await stage.clock.elapse(ELECTION_MS * 2);
+    await fixture.clock.elapse(ELECTION_MS * 2);
     expect(leader.driver.core.role).to.not.equal('leader');
+    await fixture.expectRecovery();
   });
 });

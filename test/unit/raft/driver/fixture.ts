@@ -6,12 +6,15 @@ import { type DriverOptions, RaftDriver } from '../../../../src/raft/driver/driv
 import type { RaftEvent, StateMachine, StateWrite } from '../../../../src/raft/driver/ports.js';
 import type { Message } from '../../../../src/raft/message.js';
 import { EMPTY_CONF_STATE, type Entry, type NodeId } from '../../../../src/raft/types.js';
+import { expectIdle, standing } from '../../idle.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { bytesOf, MemoryStorage, textOf } from '../memory-storage.js';
 import { membersOf } from '../test-node.js';
 
 export const TICK_MS = 100;
+/** Long enough for several elections. */
+const RECOVERY_MS = 60 * TICK_MS;
 
 /** Remembers every command and answers with its text in capitals. A change with the context 'no' is refused. */
 export class Journal implements StateMachine<string> {
@@ -55,7 +58,7 @@ export class Journal implements StateMachine<string> {
 }
 
 /** One driver and everything around it. */
-export interface Actor {
+export interface DriverNode {
   readonly id: NodeId;
   driver: RaftDriver<string>;
   readonly storage: MemoryStorage;
@@ -64,7 +67,7 @@ export interface Actor {
   readonly fatal: unknown[];
 }
 
-export interface StageOptions {
+export interface FixtureOptions {
   readonly raft?: Partial<RaftOptions>;
   readonly driver?: Partial<Pick<DriverOptions<string>, 'keptEntries'>>;
   readonly clockOf?: (clock: VirtualClock) => Clock;
@@ -73,38 +76,38 @@ export interface StageOptions {
 }
 
 /** Drivers 1..size with virtual time, disks in memory, and wires that a test can cut and read. */
-export class DriverStage {
+export class DriverFixture {
   readonly clock = new VirtualClock();
   /** Everything that was sent, cut or not. */
   readonly sent: Message[] = [];
-  readonly actors: readonly Actor[];
-  readonly #options: StageOptions;
+  readonly nodes: readonly DriverNode[];
+  readonly #options: FixtureOptions;
   readonly #isolated = new Set<NodeId>();
   #processCount = 0;
   /** What is lost although nobody is cut off. */
   isLost: (message: Message) => boolean = () => false;
 
-  constructor(size: number, options: StageOptions = {}) {
+  constructor(size: number, options: FixtureOptions = {}) {
     this.#options = options;
     const { joiners = 0 } = options;
     const ids = Array.from({ length: size + joiners }, (_, offset) => offset + 1);
     const members = { confState: membersOf({ voters: ids.slice(0, size) }), ...(joiners > 0 ? { start: { index: 1, term: 1 } } : {}) };
-    this.actors = ids.map((id) =>
-      this.#newActor(id, id > size ? MemoryStorage.holding({ confState: EMPTY_CONF_STATE }) : MemoryStorage.holding(members)),
+    this.nodes = ids.map((id) =>
+      this.#newNode(id, id > size ? MemoryStorage.holding({ confState: EMPTY_CONF_STATE }) : MemoryStorage.holding(members)),
     );
   }
 
-  actor(id: NodeId): Actor {
-    return this.actors[id - 1]!;
+  node(id: NodeId): DriverNode {
+    return this.nodes[id - 1]!;
   }
 
-  get leader(): Actor | undefined {
-    return this.actors.find(({ driver }) => driver.isReadyLeader);
+  get leader(): DriverNode | undefined {
+    return this.nodes.find(({ driver }) => driver.isReadyLeader);
   }
 
   /** Starts all and waits until one leads and has applied its no-op. */
-  async begin(): Promise<Actor> {
-    for (const { driver } of this.actors) driver.start();
+  async begin(): Promise<DriverNode> {
+    for (const { driver } of this.nodes) driver.start();
     for (let tick = 0; tick < 100 && this.leader === undefined; tick += 1) await this.clock.elapse(TICK_MS);
     const { leader } = this;
     if (leader === undefined) throw new Error('nobody leads');
@@ -116,8 +119,8 @@ export class DriverStage {
   }
 
   /** Any node that does not lead. */
-  followerOf(leader: Actor): Actor {
-    return this.actors.find((actor) => actor !== leader)!;
+  followerOf(leader: DriverNode): DriverNode {
+    return this.nodes.find((node) => node !== leader)!;
   }
 
   isolate(id: NodeId): void {
@@ -128,20 +131,39 @@ export class DriverStage {
     this.#isolated.clear();
   }
 
+  /** Ends an error-path test. Once the faults are gone, a proposal and reads must succeed and leave nothing pending. */
+  async expectRecovery(): Promise<void> {
+    this.heal();
+    this.isLost = () => false;
+    for (const { storage } of this.nodes) storage.release();
+    await this.clock.elapse(RECOVERY_MS);
+    const drivers = this.nodes.map(({ driver }) => driver);
+    const reads = drivers.map((driver) => () => driver.readIndex());
+    await expectIdle(() => this.leader!.driver.propose(bytesOf('good')), ...reads, ...drivers, standing(this.clock));
+  }
+
+  /** Restarts each node that had a fatal error, on a disk that works again. */
+  restartFailed(): void {
+    for (const node of this.nodes.filter(({ fatal }) => fatal.length > 0)) {
+      node.storage.failure = undefined;
+      this.replace(node);
+    }
+  }
+
   /** A new process on the same disk. */
-  reopen({ id, storage }: Actor): Actor {
-    return this.#newActor(id, storage);
+  reopen({ id, storage }: DriverNode): DriverNode {
+    return this.#newNode(id, storage);
   }
 
   /** The same, in the place of the old one. */
-  replace(actor: Actor): Actor {
-    const next = this.reopen(actor);
-    (this.actors as Actor[])[actor.id - 1] = next;
+  replace(node: DriverNode): DriverNode {
+    const next = this.reopen(node);
+    (this.nodes as DriverNode[])[node.id - 1] = next;
     next.driver.start();
     return next;
   }
 
-  #newActor(id: NodeId, storage: MemoryStorage): Actor {
+  #newNode(id: NodeId, storage: MemoryStorage): DriverNode {
     this.#processCount += 1;
     const machine = new Journal();
     machine.restore(storage.state);
@@ -168,7 +190,7 @@ export class DriverStage {
       appliedIndex: storage.appliedIndex,
       confState: storage.confState,
       storage,
-      transport: { send: (message) => this.#carry(message) },
+      transport: { send: (message) => this.#deliver(message) },
       machine,
       clock: clockOf(this.clock),
       observe: (event) => events.push(event),
@@ -178,23 +200,23 @@ export class DriverStage {
   }
 
   /** A snapshot goes its own way, and its sender hears how that ended. */
-  #carry(message: Message): void {
+  #deliver(message: Message): void {
     this.sent.push(message);
     const isLost = this.#isolated.has(message.from) || this.#isolated.has(message.to) || this.isLost(message);
-    if (message.type === 'snapshot') this.clock.defer(() => this.actor(message.from).driver.reportSnapshot(message.to, !isLost));
+    if (message.type === 'snapshot') this.clock.defer(() => this.node(message.from).driver.reportSnapshot(message.to, !isLost));
     if (isLost) return;
-    this.clock.defer(() => this.actor(message.to)?.driver.receive(message));
+    this.clock.defer(() => this.node(message.to)?.driver.receive(message));
   }
 }
 
 /** A promise and what has become of it by now. */
 export function watch<Value>(promise: Promise<Value>): { value?: Value; error?: unknown; isDone: boolean } {
-  const fate: { value?: Value; error?: unknown; isDone: boolean } = { isDone: false };
+  const outcome: { value?: Value; error?: unknown; isDone: boolean } = { isDone: false };
   promise.then(
-    (value) => Object.assign(fate, { value, isDone: true }),
-    (error: unknown) => Object.assign(fate, { error, isDone: true }),
+    (value) => Object.assign(outcome, { value, isDone: true }),
+    (error: unknown) => Object.assign(outcome, { error, isDone: true }),
   );
-  return fate;
+  return outcome;
 }
 
 /** The code of an error, and whether it says that certainly nothing was done. */

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { RaftCore } from '../../../../src/raft/core.js';
 import { PendingReads } from '../../../../src/raft/driver/pending.js';
-import { Tally } from '../../../../src/raft/driver/stats.js';
+import { DriverStats } from '../../../../src/raft/driver/stats.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
@@ -23,28 +23,28 @@ describe('PendingReads', () => {
     }) as unknown as RaftCore;
 
   beforeEach(() => {
-    reads = new PendingReads({ random: new SeededRandom(1), clock: new VirtualClock(), tally: new Tally({ heartbeatMs: 100 }) });
+    reads = new PendingReads({ random: new SeededRandom(1), clock: new VirtualClock(), stats: new DriverStats({ heartbeatMs: 100 }) });
     contexts = [];
   });
 
   const ENDS: Readonly<Record<string, () => void>> = {
     'a leadership that was lost before they were asked': () => reads.rejectAll(),
     'a leadership that was lost after they were asked': () => {
-      reads.ask(core('leader'), 0);
+      reads.request(core('leader'), 0);
       reads.rejectAll();
     },
     'a leadership that was lost before they were applied': () => {
-      reads.ask(core('leader'), 0);
+      reads.request(core('leader'), 0);
       reads.confirmed({ context: contexts.at(-1)!, index: 7 });
       reads.rejectAll();
     },
     'answers that never came': () => {
-      reads.ask(core('leader'), 0);
+      reads.request(core('leader'), 0);
       reads.expire(TICKS, TICKS);
     },
-    'nobody that leads': () => reads.ask(core('follower', false), 0),
+    'nobody that leads': () => reads.request(core('follower', false), 0),
     'good answers': () => {
-      reads.ask(core('leader'), 0);
+      reads.request(core('leader'), 0);
       reads.confirmed({ context: contexts.at(-1)!, index: 7 });
       reads.answer(7);
     },
@@ -67,7 +67,7 @@ describe('PendingReads', () => {
         expect([...codes]).to.deep.equal([name === 'good answers' ? 'answered' : 'NOT_LEADER']);
       }
       const last = reads.add({ mustLead: true });
-      reads.ask(core('leader'), 0);
+      reads.request(core('leader'), 0);
       reads.confirmed({ context: contexts.at(-1)!, index: 9 });
       reads.answer(9);
       expect(await last).to.equal(9);

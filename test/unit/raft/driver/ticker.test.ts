@@ -20,14 +20,14 @@ describe('Ticker', () => {
   });
 
   /** A node that sleeps through the ticks that only count. `hear` is how its driver takes a message in. */
-  function sleeper(options: { readonly seed?: number; readonly voters?: readonly number[]; readonly isWatching?: () => boolean } = {}) {
-    const { seed = 1, voters = [1, 2, 3], isWatching = () => false } = options;
+  function sleeper(options: { readonly seed?: number; readonly voters?: readonly number[]; readonly hasTimeouts?: () => boolean } = {}) {
+    const { seed = 1, voters = [1, 2, 3], hasTimeouts = () => false } = options;
     const node = new TestNode({ ...LIMITS, voters, random: new SeededRandom(seed) });
     const ticker = new Ticker({
       core: node.core,
       tickMs: TICK_MS,
       clock,
-      isWatching,
+      hasTimeouts,
       onLate: (lateMs) => lags.push(lateMs),
       onTick: () => {
         wakeUps += 1;
@@ -85,7 +85,7 @@ describe('Ticker', () => {
   });
 
   it('wakes nobody less often than a heartbeat while something is watched', () => {
-    const { core, hear } = sleeper({ isWatching: () => true });
+    const { core, hear } = sleeper({ hasTimeouts: () => true });
     for (let beat = 0; beat < 10; beat += 1) {
       clock.advance(4 * TICK_MS);
       hear();

@@ -3,7 +3,7 @@ import { AlwaysOnSampler, InMemorySpanExporter, NodeTracerProvider, SimpleSpanPr
 import { expect } from 'chai';
 import { ProposalSpans } from '../../../../src/raft/driver/tracing.js';
 import { bytesOf } from '../memory-storage.js';
-import { DriverStage } from './fixture.js';
+import { DriverFixture } from './fixture.js';
 
 describe('ProposalSpans', () => {
   const exporter = new InMemorySpanExporter();
@@ -27,21 +27,21 @@ describe('ProposalSpans', () => {
   }
 
   it('show the synced writes of all members, each follower from its append to its answer', async () => {
-    const stage = new DriverStage(3);
-    const leader = await stage.begin();
-    const [one, other] = stage.actors.filter((actor) => actor !== leader);
+    const fixture = new DriverFixture(3);
+    const leader = await fixture.begin();
+    const [one, other] = fixture.nodes.filter((node) => node !== leader);
     other?.storage.hold();
     void leader.driver.propose(bytesOf('in no trace'));
-    await stage.clock.settle();
+    await fixture.clock.settle();
     await trace.getTracer('test').startActiveSpan('work', async (span) => {
       void leader.driver.propose(bytesOf('traced'));
       span.end();
     });
-    await stage.clock.settle();
+    await fixture.clock.settle();
     // Committed by two; the third has it, but not on its disk.
     expect(seen()).to.deep.equal([`raft.append ${one?.id}`, 'store.fsync']);
     other?.storage.release();
-    await stage.clock.settle();
+    await fixture.clock.settle();
     expect(seen()).to.deep.equal([`raft.append ${one?.id}`, `raft.append ${other?.id}`, 'store.fsync'].sort());
   });
 
@@ -52,7 +52,7 @@ describe('ProposalSpans', () => {
     await trace.getTracer('test').startActiveSpan('work', async () => {
       let commit: () => void = () => undefined;
       const committed = new Promise<void>((resolve) => (commit = resolve));
-      const results = commands.map(({ data }) => spans.follow(data, () => committed));
+      const results = commands.map(({ data }) => spans.trace(data, () => committed));
       for (const entry of commands)
         spans.sent({ type: 'append', from: 1, to: 2, term: 1, previousIndex: entry.index - 1, previousTerm: 1, commitIndex: 0, entries: [entry] });
       spans.answered({ ...answer, term: 1, index: 0, rejected: true });

@@ -286,7 +286,7 @@ describe('Writer', () => {
     it('whose commit index is below it is a bug, and stops the process', async () => {
       const desk = new Desk();
       await desk.writeTogether(installing(11, { commitIndex: 10 }));
-      expect(desk.errors.map(String)).to.deep.equal(['InvariantError: what a snapshot holds is committed']);
+      expect(desk.errors.map(String)).to.deep.equal(['InvariantError: a snapshot contains only committed entries']);
     });
   });
 

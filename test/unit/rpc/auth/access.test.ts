@@ -5,7 +5,7 @@ import {
   ACCESS,
   authorize,
   authorizeDebug,
-  authorizeLook,
+  authorizeRead,
   authorizeRequest,
   type Principal,
   principalOfAltNames,
@@ -23,7 +23,7 @@ const MAY: Readonly<Record<Role, RegExp>> = {
   monitor: /^(RouteService\/|AdminService\/(GetStatus|ListMembers)$|PlacementService\/(Get|List|Diff)|Health\/)/,
 };
 
-describe('who may call what', () => {
+describe('access rules', () => {
   let methods: string[] = [];
 
   before(async () => {
@@ -48,9 +48,9 @@ describe('who may call what', () => {
   });
 
   it('shows metrics to who operates or watches, and what is below /debug to who operates alone', () => {
-    const allowed = (ask: typeof authorizeLook): Role[] => ROLES.filter((role) => codeOf(() => ask('/page', { name: 'x', role })) === 'ok');
-    expect([allowed(authorizeLook), allowed(authorizeDebug)]).to.deep.equal([['admin', 'monitor'], ['admin']]);
-    for (const ask of [authorizeLook, authorizeDebug]) expect(codeOf(() => ask('/page', undefined))).to.equal('UNAUTHENTICATED');
+    const allowed = (ask: typeof authorizeRead): Role[] => ROLES.filter((role) => codeOf(() => ask('/page', { name: 'x', role })) === 'ok');
+    expect([allowed(authorizeRead), allowed(authorizeDebug)]).to.deep.equal([['admin', 'monitor'], ['admin']]);
+    for (const ask of [authorizeRead, authorizeDebug]) expect(codeOf(() => ask('/page', undefined))).to.equal('UNAUTHENTICATED');
   });
 
   it('denies everybody a method that has no rule', () => {
@@ -58,7 +58,7 @@ describe('who may call what', () => {
   });
 
   it('lets an AllocSvr ask for itself alone, whatever of the StoreSvrs and of its neighbours it asks', () => {
-    const forItself = methods.filter((method) => ACCESS.get(method)?.isForItself === true);
+    const forItself = methods.filter((method) => ACCESS.get(method)?.isSelfOnly === true);
     expect(forItself.sort()).to.deep.equal(methods.filter((method) => /(StoreService|HandoffService)\//.test(method)).sort());
   });
 
@@ -150,7 +150,7 @@ function codeOf(ask: () => void): string {
 
 /** From the code that is generated from the .proto files: a service that somebody adds is in it. */
 async function methodsOfAllServices(): Promise<string[]> {
-  const folder = new URL('../../../src/rpc/gen/', import.meta.url);
+  const folder = new URL('../../../../src/rpc/gen/', import.meta.url);
   const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((file) => /(?<!\.d)\.[jt]s$/.test(file));
   const modules = await Promise.all(files.map((file) => import(new URL(file, folder).href) as Promise<Record<string, unknown>>));
   return modules.flatMap((module) =>

@@ -90,7 +90,7 @@ describe('the files of one side of TLS', () => {
   });
 
   it('never come to no roots at all, which Node takes for its own list of public ones', () => {
-    const { material, isBelieving, problems } = usableMaterial({ ca: `"${one}"` });
+    const { material, hasRoot: isBelieving, problems } = usableMaterial({ ca: `"${one}"` });
     expect([material.ca, isBelieving, problems.length]).to.deep.equal([`"${one}"`, false, 1]);
   });
 });

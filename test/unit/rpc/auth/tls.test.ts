@@ -11,9 +11,10 @@ import { TlsIdentity } from '../../../../src/rpc/auth/tls.js';
 import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { AdminServiceService } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { FAREWELL_MS, LOOK_EVERY_MS, NOTICE_MS } from '../../../../src/rpc/server/connection-age.js';
-import { FAULTS_MAX } from '../../../../src/rpc/server/connection-limiter.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+import { FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
+import { EXPIRY_CHECK_EVERY_MS, GOAWAY_DELIVERY_MS, MAX_CONNECTION_AGE_GRACE_MS } from '../../../../src/rpc/server/connection-age.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { ca, DAY_MS, leaf, nowMs, strangers, today, yesterday } from '../certificates.js';
 import { errorOf } from '../fixture.js';
@@ -52,7 +53,10 @@ describe('a gRPC port with TLS', () => {
       audit: (event) => trail.push(event),
       security: { identity, authenticator, isCertificateRequired, onRefused: (why) => refused.push(why) },
       services: [
-        { definition: RouteServiceService, implementation: { getRoute: handlers.unary((_request, { payer }) => (payers.push(payer), answered)) } },
+        {
+          definition: RouteServiceService,
+          implementation: { getRoute: handlers.unary((_request, { quotaKey: payer }) => (payers.push(payer), answered)) },
+        },
         { definition: AdminServiceService, implementation: { transferLeader: handlers.unary(() => ({})) } },
       ],
     });
@@ -68,7 +72,8 @@ describe('a gRPC port with TLS', () => {
   }
 
   // A server gives a call up by its own clock, which some tests move by FAREWELL_MS.
-  const route = (channel: GrpcChannel) => channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 3 * FAREWELL_MS });
+  const route = (channel: GrpcChannel) =>
+    channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 3 * MAX_CONNECTION_AGE_GRACE_MS });
   const transfer = (channel: GrpcChannel) => channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 2_000 });
 
   it('answers who has a certificate of the root, by address and by name', async () => {
@@ -83,7 +88,7 @@ describe('a gRPC port with TLS', () => {
     const error = await errorOf(transfer(dial(server.address, client)));
     expect([error.code, error.definite]).to.deep.equal(['PERMISSION_DENIED', true]);
     expect(error.message).to.contain("client 'alice' may not call /seqsvr.v1.AdminService/TransferLeader");
-    expect(server.figures.calls.deniedCount).to.equal(1);
+    expect(server.stats.calls.deniedCount).to.equal(1);
     await transfer(dial(server.address, await leaf({ role: 'admin', name: 'carol' })));
   });
 
@@ -159,7 +164,7 @@ describe('a gRPC port with TLS', () => {
     const socket = connectPlain(Number(server.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);
     socket.write('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
     await once(socket.resume(), 'close');
-    expect(server.figures.connections.strangerCount).to.equal(1);
+    expect(server.stats.connections.wrongProtocolCount).to.equal(1);
   });
 
   it('shows a certificate that was replaced to connections that begin later, and believes the new roots', async () => {
@@ -197,7 +202,7 @@ describe('a gRPC port with TLS', () => {
   describe('ends a connection, and has it opened anew,', () => {
     let clock: VirtualClock;
     let server: GrpcServer;
-    const open = () => server.figures.connections.openCount;
+    const open = () => server.stats.connections.openCount;
     const until = async (isSo: () => boolean): Promise<void> => {
       for (let looks = 0; !isSo(); looks += 1) {
         expect(looks).to.be.lessThan(1_000);
@@ -223,9 +228,9 @@ describe('a gRPC port with TLS', () => {
         await route(channel);
         clock.advance(HALF_DAY_MS - 1_000);
         await route(channel);
-        expect([open(), server.figures.connections.expiredCount]).to.deep.equal([1, 0]);
-        clock.advance(LOOK_EVERY_MS + 1_000);
-        expect(server.figures.connections.expiredCount).to.equal(1);
+        expect([open(), server.stats.connections.expiredCount]).to.deep.equal([1, 0]);
+        clock.advance(EXPIRY_CHECK_EVERY_MS + 1_000);
+        expect(server.stats.connections.expiredCount).to.equal(1);
         await until(() => open() === 0);
         await route(channel);
         expect(open()).to.equal(1);
@@ -236,10 +241,10 @@ describe('a gRPC port with TLS', () => {
       server = await serve({ clock });
       await route(dial(server.address, client));
       identity.replace({ ca: strangers.cert + ca.cert, ...alloc });
-      expect(server.figures.connections.expiredCount).to.equal(0);
+      expect(server.stats.connections.expiredCount).to.equal(0);
       identity.replace({ ca: strangers.cert, ...alloc });
-      expect(server.figures.connections.expiredCount).to.equal(1);
-      clock.advance(NOTICE_MS);
+      expect(server.stats.connections.expiredCount).to.equal(1);
+      clock.advance(GOAWAY_DELIVERY_MS);
       await until(() => open() === 0);
     });
 
@@ -249,19 +254,19 @@ describe('a gRPC port with TLS', () => {
       const ask = async (): Promise<Promise<unknown>[]> => {
         answered = new Promise((resolve) => answers.push(resolve));
         const asked = route(dial(server.address, client));
-        await until(() => server.figures.calls.openCount === 1);
+        await until(() => server.stats.calls.openCount === 1);
         return [asked];
       };
       const [patient] = await ask();
       identity.replace({ ca: strangers.cert, ...alloc });
-      clock.advance(FAREWELL_MS - 1);
+      clock.advance(MAX_CONNECTION_AGE_GRACE_MS - 1);
       answers[0]?.({});
       await patient;
       await until(() => open() === 0);
       identity.replace({ ca: ca.cert + strangers.cert, ...alloc });
       const [late] = await ask();
       identity.replace({ ca: ca.cert, ...alloc });
-      clock.advance(FAREWELL_MS);
+      clock.advance(MAX_CONNECTION_AGE_GRACE_MS);
       expect((await errorOf(late ?? Promise.resolve())).code).to.equal('UNAVAILABLE');
     });
 
@@ -276,10 +281,10 @@ describe('a gRPC port with TLS', () => {
     const server = await serve();
     const good = dial(server.address, client);
     await route(good);
-    expect(server.figures.connections.openCount).to.equal(1);
+    expect(server.stats.connections.openCount).to.equal(1);
     good.close();
     await errorOf(route(dial(server.address, undefined)));
-    while (server.figures.connections.openCount > 0) await new Promise((resolve) => setTimeout(resolve, 5));
+    while (server.stats.connections.openCount > 0) await new Promise((resolve) => setTimeout(resolve, 5));
   });
 
   it('does not hold it against a connection that its caller asks for what they may not do', async () => {

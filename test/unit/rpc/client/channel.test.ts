@@ -10,7 +10,7 @@ import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { expectIdle } from '../../idle.js';
 import { ca } from '../certificates.js';
-import { Door, errorOf, startServer } from '../fixture.js';
+import { FaultyProxy, errorOf, startServer } from '../fixture.js';
 
 describe('Channel', function () {
   this.timeout(15_000);
@@ -47,8 +47,8 @@ describe('Channel', function () {
   });
 
   it('ends at its deadline when the other side accepts the connection and never speaks', async () => {
-    const door = await opened({ swallowed: Infinity });
-    const channel = channelTo(door.address);
+    const proxy = await opened({ swallowed: Infinity });
+    const channel = channelTo(proxy.address);
     const { error, tookMs } = await timed(errorOf(get(channel, { timeoutMs: 100 })));
     expect(error).to.include({ definite: false });
     expect(['TIMEOUT', 'UNAVAILABLE']).to.include(error.code);
@@ -58,67 +58,67 @@ describe('Channel', function () {
 
   it('drops a connection that is stuck and makes another', async () => {
     const server = await serve(() => ({}));
-    const door = await opened({ swallowed: 1, target: server.address });
+    const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(door.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
     await errorOf(get(channel, { timeoutMs: 50 }));
-    expect(door.acceptedCount).to.equal(1);
+    expect(proxy.acceptedCount).to.equal(1);
     skewMs = 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
     expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
-    expect(door.acceptedCount).to.equal(2);
+    expect(proxy.acceptedCount).to.equal(2);
     await expectIdle(() => get(channel), channel, server);
   });
 
   it('closes a connection that was given up while it connected, once the stream that waited on it has ended', async () => {
     const server = await serve(() => ({}));
-    const door = await opened({ swallowed: 1, target: server.address });
+    const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(door.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
     const stream = channel.serverStream(HealthService.watch, { service: '' }).on('error', () => undefined);
     await errorOf(get(channel, { timeoutMs: 50 }));
     skewMs = 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
     await get(channel);
-    expect([door.acceptedCount, door.openCount]).to.deep.equal([2, 3]);
+    expect([proxy.acceptedCount, proxy.openCount]).to.deep.equal([2, 3]);
     stream.cancel();
     await expectIdle(() => get(channel), channel);
-    await until(() => door.openCount === 2);
-    expect(door.acceptedCount).to.equal(2);
+    await until(() => proxy.openCount === 2);
+    expect(proxy.acceptedCount).to.equal(2);
   });
 
   for (const what of ['plain', 'TLS']) {
     it(`leaves no socket open at a process that accepts it and stands still, ${what}`, async () => {
-      const door = await opened({ swallowed: Infinity });
+      const proxy = await opened({ swallowed: Infinity });
       const security = what === 'TLS' ? { identity: new TlsIdentity({ ca: ca.cert }) } : undefined;
       for (let count = 0; count < 3; count += 1) {
-        const channel = new GrpcChannel({ address: door.address, clock: systemClock, security });
+        const channel = new GrpcChannel({ address: proxy.address, clock: systemClock, security });
         await errorOf(get(channel, { timeoutMs: 50 }));
-        expect(door.openCount).to.equal(1);
+        expect(proxy.openCount).to.equal(1);
         channel.close();
-        await until(() => door.openCount === 0);
+        await until(() => proxy.openCount === 0);
       }
     });
   }
 
   it('gives a connection its time from when it began to connect, however old the channel is', async () => {
     const server = await serve(() => ({}));
-    const door = await opened({ swallowed: 0, target: server.address });
+    const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(door.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
     await get(channel);
     skewMs = 60_000;
-    door.isWalled = true;
-    door.cut();
-    await until(() => door.openCount === 0);
-    while (door.acceptedCount === 1) await errorOf(get(channel, { timeoutMs: 50 }));
+    proxy.isWalled = true;
+    proxy.cut();
+    await until(() => proxy.openCount === 0);
+    while (proxy.acceptedCount === 1) await errorOf(get(channel, { timeoutMs: 50 }));
     await errorOf(get(channel, { timeoutMs: 50 }));
-    expect(door.acceptedCount).to.equal(2);
-    door.isWalled = false;
+    expect(proxy.acceptedCount).to.equal(2);
+    proxy.isWalled = false;
     skewMs += 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
     expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
-    expect(door.acceptedCount).to.equal(3);
+    expect(proxy.acceptedCount).to.equal(3);
     await expectIdle(() => get(channel), channel, server);
   });
 
@@ -128,23 +128,23 @@ describe('Channel', function () {
       () => new Promise((resolve) => void answers.push(() => resolve({ routing: undefined, routingDelta: undefined, sets: undefined }))),
     );
     const next = await serve(() => ({}));
-    const door = await opened({ swallowed: 0, target: server.address });
+    const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(door.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
     const onWire = get(channel);
     await until(() => answers.length > 0);
     // The server takes no new calls and finishes this one, so the channel connects again beside it.
-    door.isWalled = true;
+    proxy.isWalled = true;
     const closed = server.close();
-    while (door.acceptedCount === 1) await get(channel, { timeoutMs: 50 }).catch(() => undefined);
+    while (proxy.acceptedCount === 1) await get(channel, { timeoutMs: 50 }).catch(() => undefined);
     const abort = new AbortController();
     const waiting = errorOf(get(channel, { signal: abort.signal }));
     skewMs = 2_000;
     await errorOf(get(channel, { timeoutMs: 50 }));
-    door.isWalled = false;
-    door.target = next.address;
+    proxy.isWalled = false;
+    proxy.target = next.address;
     expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
-    expect(door.acceptedCount).to.equal(3);
+    expect(proxy.acceptedCount).to.equal(3);
     for (const answer of answers) answer();
     expect(await onWire).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
     await closed;
@@ -155,18 +155,18 @@ describe('Channel', function () {
 
   it('leaves a connection that something on the way has forgotten, and reaches the server by a new one', async () => {
     const server = await serve(() => ({}));
-    const door = await opened({ swallowed: 0, target: server.address });
+    const proxy = await opened({ swallowed: 0, target: server.address });
     let skewMs = 0;
-    const channel = channelTo(door.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
+    const channel = channelTo(proxy.address, { ...systemClock, nowMs: () => systemClock.nowMs() + skewMs });
     await get(channel);
-    door.stopReading();
+    proxy.stopReading();
     expect(await errorOf(get(channel, { timeoutMs: 50 }))).to.include({ code: 'TIMEOUT' });
     expect(await errorOf(get(channel, { timeoutMs: 50 }))).to.include({ code: 'TIMEOUT' });
-    expect(door.acceptedCount).to.equal(1);
+    expect(proxy.acceptedCount).to.equal(1);
     skewMs = SILENT_MS;
     expect(await errorOf(get(channel, { timeoutMs: 50 }))).to.include({ code: 'TIMEOUT' });
     expect(await get(channel)).to.deep.equal({ routing: undefined, routingDelta: undefined, sets: undefined });
-    expect(door.acceptedCount).to.equal(2);
+    expect(proxy.acceptedCount).to.equal(2);
     await expectIdle(() => get(channel), channel, server);
   });
 
@@ -222,10 +222,10 @@ describe('Channel', function () {
     return server;
   }
 
-  async function opened(options: Parameters<typeof Door.open>[0]): Promise<Door> {
-    const door = await Door.open(options);
-    toEnd.push(() => door.close());
-    return door;
+  async function opened(options: Parameters<typeof FaultyProxy.open>[0]): Promise<FaultyProxy> {
+    const proxy = await FaultyProxy.open(options);
+    toEnd.push(() => proxy.close());
+    return proxy;
   }
 
   function channelTo(address: string, clock: Clock = systemClock): GrpcChannel {

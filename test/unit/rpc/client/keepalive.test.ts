@@ -1,35 +1,35 @@
 import { expect } from 'chai';
-import { Silence, SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
+import { SilenceDetector, SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
 
-describe('Silence', () => {
+describe('SilenceDetector', () => {
   it('gives a connection up once calls have waited for long enough without a word, however short each of them is', () => {
-    const silence = new Silence();
-    silence.heard(1_000);
-    const givenUp = [1_250, 1_500, 1_750, 2_000].map((nowMs) => silence.missed(nowMs - 249, nowMs, nowMs));
+    const silence = new SilenceDetector();
+    silence.onReply(1_000);
+    const givenUp = [1_250, 1_500, 1_750, 2_000].map((nowMs) => silence.onTimeout(nowMs - 249, nowMs, nowMs));
     expect(givenUp).to.deep.equal([false, false, false, true]);
   });
 
   it('takes a word for any call as a sign of life', () => {
-    const silence = new Silence();
-    expect(silence.missed(0, SILENT_MS - 1, SILENT_MS - 1)).to.equal(false);
-    silence.heard(SILENT_MS);
-    expect(silence.missed(SILENT_MS - 1, 10 * SILENT_MS, 10 * SILENT_MS)).to.equal(false);
-    expect(silence.missed(SILENT_MS + 1, 2 * SILENT_MS, 2 * SILENT_MS)).to.equal(false);
+    const silence = new SilenceDetector();
+    expect(silence.onTimeout(0, SILENT_MS - 1, SILENT_MS - 1)).to.equal(false);
+    silence.onReply(SILENT_MS);
+    expect(silence.onTimeout(SILENT_MS - 1, 10 * SILENT_MS, 10 * SILENT_MS)).to.equal(false);
+    expect(silence.onTimeout(SILENT_MS + 1, 2 * SILENT_MS, 2 * SILENT_MS)).to.equal(false);
   });
 
   it('blames itself first: who comes late to the end of a call has not had the time to read', () => {
-    const silence = new Silence();
-    expect(silence.missed(0, SILENT_MS, SILENT_MS + 500)).to.equal(false);
-    expect(silence.missed(0, SILENT_MS, 5 * SILENT_MS)).to.equal(true);
+    const silence = new SilenceDetector();
+    expect(silence.onTimeout(0, SILENT_MS, SILENT_MS + 500)).to.equal(false);
+    expect(silence.onTimeout(0, SILENT_MS, 5 * SILENT_MS)).to.equal(true);
   });
 
   it('has more patience with each further connection, for the server may be the silent one, until something is heard', () => {
-    const silence = new Silence();
+    const silence = new SilenceDetector();
     const lifeOf = (beganMs: number): number => {
       let nowMs = beganMs;
       do nowMs += 100;
-      while (!silence.missed(beganMs, nowMs, nowMs));
-      silence.renewed(nowMs);
+      while (!silence.onTimeout(beganMs, nowMs, nowMs));
+      silence.onReplaced(nowMs);
       return nowMs - beganMs;
     };
     let atMs = 1;
@@ -39,7 +39,7 @@ describe('Silence', () => {
       return life;
     });
     expect(lives).to.deep.equal([900, 2_000, 4_000, 8_000, 16_000, 16_000]);
-    silence.heard(atMs);
+    silence.onReply(atMs);
     expect(lifeOf(atMs + 1)).to.equal(900);
   });
 });

@@ -11,7 +11,7 @@ import {
   type OpsReply,
 } from '../../../../src/rpc/codec/exchange.js';
 import { versionToWire } from '../../../../src/rpc/codec/model.js';
-import { type Column, ColumnRoom } from '../../../../src/rpc/codec/protobuf.js';
+import { type Column, ColumnBuffer } from '../../../../src/rpc/codec/protobuf.js';
 import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -20,7 +20,7 @@ const MESSAGES = 3_000;
 const UINT32S = [0, 1, 0x7f, 0x80, 2 ** 14, 2 ** 31, 2 ** 32 - 1];
 const UINT64S = [0n, 1n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 53n, 2n ** 63n - 1n, 2n ** 64n - 1n];
 
-describe('ops codec', () => {
+describe('Exchange codec', () => {
   it('writes the frames that the generated code writes, and reads them the same', () => {
     const random = new SeededRandom(1);
     for (let count = 0; count < MESSAGES; count++) {
@@ -102,7 +102,7 @@ describe('ops codec', () => {
     const error = { ...NO_DETAIL, code: 'UNAVAILABLE', message: 'm'.repeat(500) };
     const errors = Array.from({ length: OPS_PER_FRAME_MAX }, (_, place) => ({ place, error }));
     const none = { places: undefined, epochs: undefined, inexact: [], routing: undefined, routingDelta: undefined };
-    const bytes = encodeOpsReply({ ...none, id: 1, epoch: 0, opCount: OPS_PER_FRAME_MAX, seqs: bigRoom(ones(OPS_PER_FRAME_MAX)), errors });
+    const bytes = encodeOpsReply({ ...none, id: 1, epoch: 0, opCount: OPS_PER_FRAME_MAX, seqs: bigBuffer(ones(OPS_PER_FRAME_MAX)), errors });
     expect(bytes.length).to.be.below(OPS_PER_FRAME_MAX * 8 + 600);
     expect(decodeOpsReply(bytes).errors).to.deep.equal(errors);
   });
@@ -156,6 +156,7 @@ const NO_DETAIL = {
   routingVersion: undefined,
   message: '',
   misdirected: undefined,
+  superseded: undefined,
 };
 
 function ones(count: number): bigint[] {
@@ -177,9 +178,9 @@ function randomFrame(random: SeededRandom) {
     opCount,
     routingVersion,
     heardVersion,
-    uids: bigRoom(uids),
-    counts: counts.length === 0 ? undefined : smallRoom(counts),
-    floors: floors.length === 0 ? undefined : { values: bigRoom(floors), places: smallRoom(places), length: floors.length },
+    uids: bigBuffer(uids),
+    counts: counts.length === 0 ? undefined : smallBuffer(counts),
+    floors: floors.length === 0 ? undefined : { values: bigBuffer(floors), places: smallBuffer(places), length: floors.length },
   };
   const floorPlaces = places.length === opCount ? [] : places;
   const versions = { routingVersion: wireVersion(routingVersion), heardVersion: wireVersion(heardVersion) };
@@ -200,6 +201,7 @@ function randomReply(random: SeededRandom) {
     redirectId: 'a',
     redirectAddress: 'h:1',
     misdirected: undefined,
+    superseded: undefined,
     routingVersion: undefined,
     message: 'no',
   };
@@ -212,9 +214,9 @@ function randomReply(random: SeededRandom) {
     errors: failed.map((place, at) => ({ place, error: at % 2 === 0 ? detail : other })),
     opCount,
     epoch,
-    seqs: bigRoom(seqs),
-    places: places.length === 0 ? undefined : smallRoom(places),
-    epochs: epochs.length === 0 ? undefined : bigRoom(epochs),
+    seqs: bigBuffer(seqs),
+    places: places.length === 0 ? undefined : smallBuffer(places),
+    epochs: epochs.length === 0 ? undefined : bigBuffer(epochs),
   };
   const errors = [detail, other].flatMap((error, first) => {
     const its = failed.filter((_, at) => at % 2 === first);
@@ -239,16 +241,16 @@ function wireVersion(version: Version) {
   return version === NO_VERSION ? undefined : versionToWire(version);
 }
 
-function bigRoom(values: readonly bigint[]): ColumnRoom {
-  const room = new ColumnRoom({ width: 8, lengthMax: values.length });
-  for (const [index, value] of values.entries()) room.put(index, Number(value % 2n ** 32n), Number(value / 2n ** 32n));
-  return room;
+function bigBuffer(values: readonly bigint[]): ColumnBuffer {
+  const buffer = new ColumnBuffer({ width: 8, lengthMax: values.length });
+  for (const [index, value] of values.entries()) buffer.put(index, Number(value % 2n ** 32n), Number(value / 2n ** 32n));
+  return buffer;
 }
 
-function smallRoom(values: readonly number[]): ColumnRoom {
-  const room = new ColumnRoom({ width: 4, lengthMax: values.length });
-  for (const [index, value] of values.entries()) room.put(index, value);
-  return room;
+function smallBuffer(values: readonly number[]): ColumnBuffer {
+  const buffer = new ColumnBuffer({ width: 4, lengthMax: values.length });
+  for (const [index, value] of values.entries()) buffer.put(index, value);
+  return buffer;
 }
 
 function bigs(column: Column): bigint[] {

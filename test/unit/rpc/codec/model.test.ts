@@ -2,14 +2,14 @@ import { expect } from 'chai';
 import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
 import { parseAllocId, SEQ_MAX, toEpoch, toSectionId, toSeq, UID_MAX } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
-import type { WindowRun } from '../../../../src/model/window.js';
+import type { WindowRange } from '../../../../src/model/window.js';
 import {
   callerFromWire,
   epochFromWire,
   geometryFromWire,
   leaseTermsFromWire,
   numberFromWire,
-  sectionRunFromWire,
+  sectionRangeFromWire,
   seqFromWire,
   tableFromWire,
   tableToWire,
@@ -33,7 +33,7 @@ const table: RoutingTable = {
     { sectionCount: 5, alloc: 1, epoch: toEpoch(2 ** 53 - 1) },
   ],
 };
-const window: WindowRun = {
+const window: WindowRange = {
   firstSection: toSectionId(4),
   sectionCount: 6,
   epoch: toEpoch(9),
@@ -63,7 +63,7 @@ describe('codec', () => {
     ['no geometry', { geometry: undefined }, 'PROTOCOL', 'geometry is missing'],
     ['an impossible geometry', { geometry: { ...geometry, uidsPerSection: 0 } }, 'INVALID_ARGUMENT', 'got 0'],
     ['a geometry too large to hold', { geometry: { firstUid: 0n, lastUid: UID_MAX, uidsPerSection: 1 } }, 'INVALID_ARGUMENT', 'at most'],
-    ['an empty run', { runs: [{ sectionCount: 0, alloc: 0, epoch: 0n }, ...wire.runs] }, 'PROTOCOL', 'empty run'],
+    ['an empty range', { runs: [{ sectionCount: 0, alloc: 0, epoch: 0n }, ...wire.runs] }, 'PROTOCOL', 'empty range'],
     ['a section left out', { runs: wire.runs.slice(1) }, 'PROTOCOL', 'covers 6 of 10'],
     ['a section too many', { runs: [...wire.runs, { sectionCount: 1, alloc: 0, epoch: 0n }] }, 'PROTOCOL', 'covers 11 of 10'],
     ['an owner that is not there', { runs: [{ sectionCount: 10, alloc: 3, epoch: 0n }] }, 'PROTOCOL', 'owner 3 of 2'],
@@ -79,8 +79,8 @@ describe('codec', () => {
     expectRefusal(() => windowFromWire({ ...good, firstSection: 5 }, geometry), 'PROTOCOL', '5+6 lie outside a set of 10');
     expectRefusal(() => windowFromWire({ ...good, sectionCount: 0 }, geometry), 'PROTOCOL', '4+0');
     expectRefusal(() => windowFromWire({ ...good, base: 2n, maxSeq: 1n }, geometry), 'PROTOCOL', 'base 2 above max_seq 1');
-    expectRefusal(() => sectionRunFromWire({ firstSection: 2 ** 32 - 1, sectionCount: 2 ** 32 - 1 }, geometry), 'PROTOCOL', 'lie outside');
-    expect(sectionRunFromWire({ firstSection: 9, sectionCount: 1 }, geometry)).to.deep.equal({ firstSection: 9, sectionCount: 1 });
+    expectRefusal(() => sectionRangeFromWire({ firstSection: 2 ** 32 - 1, sectionCount: 2 ** 32 - 1 }, geometry), 'PROTOCOL', 'lie outside');
+    expect(sectionRangeFromWire({ firstSection: 9, sectionCount: 1 }, geometry)).to.deep.equal({ firstSection: 9, sectionCount: 1 });
   });
 
   it('refuses an absent geometry, absent lease terms and a caller without a proper name', () => {

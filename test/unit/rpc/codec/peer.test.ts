@@ -6,11 +6,11 @@ const frame = { $case: 'checkpoint', value: { appliedIndex: 7n, stateHash: 'ab' 
 
 describe('peer frame', () => {
   it('brings a frame back as it was', () => {
-    expect(deliverRequest.open(deliverRequest.seal({ frame })).frame).to.deep.equal(frame);
+    expect(deliverRequest.verifyAndDecode(deliverRequest.encode({ frame })).frame).to.deep.equal(frame);
   });
 
   it('refuses every single flipped bit, every cut and every byte more', () => {
-    const sealed = deliverRequest.seal({ frame });
+    const sealed = deliverRequest.encode({ frame });
     for (let bit = 0; bit < sealed.length * 8; bit += 1) {
       const bytes = Buffer.from(sealed);
       bytes[bit >>> 3] = bytes[bit >>> 3]! ^ (1 << (bit & 7));
@@ -23,14 +23,14 @@ describe('peer frame', () => {
 
   it('refuses what is sealed and no message', () => {
     // Field 2, a message of 100 bytes, of which none is there.
-    const bytes = deliverRequest.seal({});
+    const bytes = deliverRequest.encode({});
     const sealed = resealed(Buffer.concat([Buffer.from([0x12, 100]), bytes]));
     refuses(sealed, /that is no message/);
   });
 });
 
 function refuses(bytes: Buffer, why: RegExp): void {
-  expect(() => deliverRequest.open(bytes))
+  expect(() => deliverRequest.verifyAndDecode(bytes))
     .to.throw(SeqError, why)
     .that.satisfies(({ code }: SeqError) => code === 'PROTOCOL');
 }
@@ -38,7 +38,7 @@ function refuses(bytes: Buffer, why: RegExp): void {
 /** The same bytes under the right checksum: the last frame with a checksum of its own gives it. */
 function resealed(bytes: Buffer): Buffer {
   try {
-    deliverRequest.open(bytes);
+    deliverRequest.verifyAndDecode(bytes);
   } catch (error) {
     const right = /it must be (\d+)/.exec(String(error))?.[1];
     const copy = Buffer.from(bytes);

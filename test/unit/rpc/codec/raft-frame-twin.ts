@@ -1,16 +1,16 @@
 import { SeqError } from '../../../../src/base/errors.js';
 import { deliverRequest } from '../../../../src/rpc/codec/peer.js';
-import { type DeliverFrame, type FramedMessage, openDeliver, raftFromWire } from '../../../../src/rpc/codec/raft.js';
+import { type DeliverFrame, type FramedMessage, decodeDeliverFrame, raftFromWire } from '../../../../src/rpc/codec/raft.js';
 
 /** The same frame read by hand and by the generated code, as plain text: a message, or why it is refused. */
 export function readBothWays(bytes: Buffer): { readonly byHand: unknown; readonly generated: unknown; readonly isByHand: boolean } {
   let isByHand = false;
   const byHand = textOf(() => {
-    const frame = openDeliver(bytes);
+    const frame = decodeDeliverFrame(bytes);
     isByHand = frame?.$case === 'steady';
     return frame;
   });
-  return { byHand, generated: textOf(() => deliverRequest.open(bytes).frame), isByHand };
+  return { byHand, generated: textOf(() => deliverRequest.verifyAndDecode(bytes).frame), isByHand };
 }
 
 function textOf(read: () => DeliverFrame | undefined): unknown {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import type { EntryType } from '../../../../src/raft/types.js';
-import { deliverRequest, writeSeal } from '../../../../src/rpc/codec/peer.js';
-import { type FramedMessage, openDeliver, raftToWire, sealMessages } from '../../../../src/rpc/codec/raft.js';
+import { deliverRequest, writeChecksum } from '../../../../src/rpc/codec/peer.js';
+import { type FramedMessage, decodeDeliverFrame, raftToWire, encodeDeliverFrame } from '../../../../src/rpc/codec/raft.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { plain, readBothWays } from './raft-frame-twin.js';
 
@@ -14,9 +14,9 @@ describe('raft frame', () => {
     const random = new SeededRandom(1);
     for (let count = 0; count < FRAMES; count++) {
       const messages = Array.from({ length: 1 + random.below(4) }, () => steadyMessage(random));
-      const bytes = sealMessages(messages);
+      const bytes = encodeDeliverFrame(messages);
       expect(bytes.toString('hex')).to.equal(generated(messages).toString('hex'));
-      const frame = openDeliver(bytes);
+      const frame = decodeDeliverFrame(bytes);
       expect(frame?.$case === 'steady' && frame.value.map(plain)).to.deep.equal(messages.map(plain));
     }
   });
@@ -25,18 +25,18 @@ describe('raft frame', () => {
     const random = new SeededRandom(2);
     const vote: FramedMessage = { from: 1, to: 2, term: 3, type: 'vote', lastIndex: 1, lastTerm: 2, isTransfer: false };
     const messages = [steadyMessage(random), vote];
-    const bytes = sealMessages(messages);
+    const bytes = encodeDeliverFrame(messages);
     expect(bytes.toString('hex')).to.equal(generated(messages).toString('hex'));
-    expect(openDeliver(bytes)?.$case).to.equal('messages');
+    expect(decodeDeliverFrame(bytes)?.$case).to.equal('messages');
   });
 
   it('takes of changed bytes only what the generated code and the rules take, and the same of it', () => {
     const random = new SeededRandom(3);
     let takenCount = 0;
     for (let count = 0; count < 2 * FRAMES; count++) {
-      const bytes = Buffer.from(sealMessages(Array.from({ length: 1 + random.below(3) }, () => steadyMessage(random))));
+      const bytes = Buffer.from(encodeDeliverFrame(Array.from({ length: 1 + random.below(3) }, () => steadyMessage(random))));
       for (let left = 1 + random.below(2); left > 0; left--) bytes[random.below(bytes.length)] = random.below(256);
-      writeSeal(bytes);
+      writeChecksum(bytes);
       const both = readBothWays(bytes);
       expect(both.byHand).to.deep.equal(both.generated);
       if (both.isByHand) takenCount += 1;
@@ -46,15 +46,15 @@ describe('raft frame', () => {
 
   it('copies the data of entries out of the frame', () => {
     const entries = [{ index: 7, term: 4, type: 'normal' as const, data: Buffer.from('seven') }];
-    const bytes = sealMessages([{ from: 1, to: 2, term: 9, type: 'append', previousIndex: 6, previousTerm: 4, commitIndex: 3, entries }]);
-    const frame = openDeliver(bytes);
+    const bytes = encodeDeliverFrame([{ from: 1, to: 2, term: 9, type: 'append', previousIndex: 6, previousTerm: 4, commitIndex: 3, entries }]);
+    const frame = decodeDeliverFrame(bytes);
     bytes.fill(0);
     expect(frame?.$case === 'steady' && frame.value.map(plain)[0]).to.have.nested.property('entries[0].data', Buffer.from('seven').toString('hex'));
   });
 });
 
 function generated(messages: readonly FramedMessage[]): Buffer {
-  return deliverRequest.seal({ frame: { $case: 'messages', value: { messages: messages.map(raftToWire) } } });
+  return deliverRequest.encode({ frame: { $case: 'messages', value: { messages: messages.map(raftToWire) } } });
 }
 
 /** One that obeys the rules; numbers of every length. */

@@ -51,8 +51,8 @@ const messages: readonly FramedMessage[] = [
 describe('raft codec', () => {
   for (const message of messages) {
     it(`brings ${message.type} of term ${message.term} back from its bytes as it was`, () => {
-      const bytes = deliverRequest.seal({ frame: { $case: 'messages', value: { messages: [raftToWire(message)] } } });
-      const { frame } = deliverRequest.open(bytes);
+      const bytes = deliverRequest.encode({ frame: { $case: 'messages', value: { messages: [raftToWire(message)] } } });
+      const { frame } = deliverRequest.verifyAndDecode(bytes);
       const back = frame?.$case === 'messages' ? raftFromWire(frame.value.messages[0]!) : undefined;
       expect(plain(back)).to.deep.equal(plain(message));
     });
@@ -100,7 +100,7 @@ describe('raft codec', () => {
       { ...base, body: { $case: 'vote', value: { lastIndex: 1n, lastTerm: 10n, isTransfer: false } } },
       'in a message of term 9',
     ],
-    ['with a run of no entries', appendOf(run({ data: [] })), 'a run without entries'],
+    ['with a run of no entries', appendOf(run({ data: [] })), 'a range without entries'],
     ['with an entry of term 0', appendOf(run({ term: 0n })), 'an entry of term 0'],
     ['with terms that go back', appendOf(run({ term: 9n }), run({ term: 8n })), 'an entry of term 8 after one of term 9'],
     ['with terms that go back behind the previous entry', appendOf(run({ term: 7n })), 'an entry of term 7 after one of term 8'],

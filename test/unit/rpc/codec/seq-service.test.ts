@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { bringingTables } from '../../../../src/rpc/codec/seq-service.js';
+import { withRoutingTable } from '../../../../src/rpc/codec/seq-service.js';
 import type { RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
 import { GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 
@@ -13,7 +13,7 @@ describe('table codec', () => {
     formerClusterIds: [],
     runs: Array.from({ length: 300 }, (_, at) => ({ sectionCount: 1, alloc: at % 2, epoch: BigInt(at) })),
   };
-  const call = bringingTables(RouteServiceService.getRoute, 1);
+  const call = withRoutingTable(RouteServiceService.getRoute, 1);
   const sent = (response: GetRouteResponse) => GetRouteResponse.decode(call.responseSerialize(response));
 
   it('says what the generated code says, with a table and without', () => {

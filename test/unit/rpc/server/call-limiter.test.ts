@@ -1,7 +1,7 @@
 import type { ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { CallGate, CALLS_OF_ONE_MAX, REQUEST_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
+import { CallLimiter, CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
@@ -38,13 +38,13 @@ class FakeCall {
   }
 }
 
-describe('CallGate', () => {
+describe('CallLimiter', () => {
   it('leaves room for others when one address has all the calls that it may have', () => {
-    const blame = (): void => expect.fail('nobody is to blame');
+    const penalize = (): void => expect.fail('nobody is to blame');
     const clock = new VirtualClock();
-    const gate = gateOf(clock, blame);
-    const come = (address: string): FakeCall => begun(gate, new FakeCall(address));
-    const calls = Array.from({ length: CALLS_OF_ONE_MAX }, () => come('10.0.0.1'));
+    const limiter = limiterOf(clock, penalize);
+    const come = (address: string): FakeCall => begun(limiter, new FakeCall(address));
+    const calls = Array.from({ length: CALLS_PER_ADDRESS_MAX }, () => come('10.0.0.1'));
     expect(calls.every(({ status }) => status === undefined)).to.equal(true);
     const refused = come('10.0.0.1');
     expect(refused.status).to.include({ code: 8 });
@@ -52,39 +52,39 @@ describe('CallGate', () => {
     // A refused call is over as any other is.
     for (const call of [refused, calls[0]!]) call.end();
     expect(come('10.0.0.1').status).to.equal(undefined);
-    expect(gate.figures).to.include({ openCount: CALLS_OF_ONE_MAX + 1, refusedCount: 1 });
-    gate.close();
+    expect(limiter.stats).to.include({ openCount: CALLS_PER_ADDRESS_MAX + 1, refusedCount: 1 });
+    limiter.close();
   });
 
   it('ends a request that never comes, also after a time in which none was awaited', async () => {
     const clock = new VirtualClock();
-    let blameCount = 0;
-    const gate = gateOf(clock, () => (blameCount += 1));
-    begun(gate, new FakeCall('10.0.0.1'));
+    let penaltyCount = 0;
+    const limiter = limiterOf(clock, () => (penaltyCount += 1));
+    begun(limiter, new FakeCall('10.0.0.1'));
     await clock.elapse(5_000);
     const slow = new FakeCall('10.0.0.1');
     slow.hasRequest = false;
-    begun(gate, slow);
+    begun(limiter, slow);
     await clock.elapse(REQUEST_MAX_MS + 1_000);
-    expect([slow.status?.code, blameCount, clock.timerCount]).to.deep.equal([8, 1, 0]);
-    gate.close();
+    expect([slow.status?.code, penaltyCount, clock.timerCount]).to.deep.equal([8, 1, 0]);
+    limiter.close();
   });
 });
 
-function gateOf(clock: VirtualClock, blame: () => void): CallGate {
-  return new CallGate({
+function limiterOf(clock: VirtualClock, penalize: () => void): CallLimiter {
+  return new CallLimiter({
     messageBytesMax: 1_000,
-    isPlain: false,
+    isPublicApiOnly: false,
     clock,
     definitions: [RouteServiceService],
-    blame,
+    penalize,
     authenticator: undefined,
     audit: undefined,
   });
 }
 
-function begun(gate: CallGate, call: FakeCall): FakeCall {
-  const gated = gate.interceptor(RouteServiceService.getRoute, call as never);
+function begun(limiter: CallLimiter, call: FakeCall): FakeCall {
+  const gated = limiter.interceptor(RouteServiceService.getRoute, call as never);
   const nothing = (): void => undefined;
   gated.start({ onReceiveMetadata: nothing, onReceiveMessage: nothing, onReceiveHalfClose: nothing, onCancel: nothing });
   return call;

@@ -1,48 +1,42 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { expect } from 'chai';
-import {
-  ConnectionGate,
-  FaultLedger,
-  FAULTS_FORGOTTEN_PER_SECOND,
-  FAULTS_MAX,
-  PLACE_KEPT_MS,
-  SILENCE_MAX_MS,
-} from '../../../../src/rpc/server/connection-limiter.js';
+import { AbuseTracker, FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
+import { ConnectionLimiter, EVICTION_GRACE_MS, PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/connection-limiter.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 const PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n';
 const LOCAL = '127.0.0.1';
 const NEIGHBOUR = '127.0.0.2';
 
-describe('ConnectionGate, many behind one address', () => {
+describe('ConnectionLimiter, many behind one address', () => {
   let clock: VirtualClock;
-  let gate: ConnectionGate;
-  let ledger: FaultLedger;
+  let limiter: ConnectionLimiter;
+  let tracker: AbuseTracker;
   /** Admitted, by the port of their other end. */
   const admitted = new Map<number, Socket>();
   const sockets: Socket[] = [];
 
   beforeEach(async () => {
     clock = new VirtualClock();
-    ledger = new FaultLedger(clock);
+    tracker = new AbuseTracker(clock);
     const admit = (socket: Socket): void => void admitted.set(socket.remotePort ?? 0, socket);
-    gate = await ConnectionGate.listen({ address: `${LOCAL}:0`, clock, isSecure: false, ledger, admit, room: { forAll: 6, forOne: 4 } });
+    limiter = await ConnectionLimiter.listen({ address: `${LOCAL}:0`, clock, isSecure: false, tracker, admit, limits: { total: 6, perAddress: 4 } });
   });
 
   afterEach(() => {
     for (const socket of [...sockets.splice(0), ...admitted.values()]) socket.destroy();
     admitted.clear();
-    gate.close();
+    limiter.close();
   });
 
   async function dial({ says = '', from = LOCAL } = {}): Promise<Socket> {
-    const before = gate.figures.openCount + gate.figures.refusedCount;
-    const socket = connect({ port: gate.port, host: LOCAL, localAddress: from });
+    const before = limiter.stats.openCount + limiter.stats.refusedCount;
+    const socket = connect({ port: limiter.port, host: LOCAL, localAddress: from });
     sockets.push(socket.on('error', () => undefined));
     await once(socket, 'connect');
     if (says !== '') socket.write(says);
-    await until(() => gate.figures.openCount + gate.figures.refusedCount > before);
+    await until(() => limiter.stats.openCount + limiter.stats.refusedCount > before);
     return socket.resume();
   }
 
@@ -58,7 +52,7 @@ describe('ConnectionGate, many behind one address', () => {
       settings: () => undefined,
       once: (_: unknown, first: () => void) => begins.push(first),
     };
-    gate.speaksBy(session as never, { remoteAddress: from, remotePort });
+    limiter.attachSession(session as never, { remoteAddress: from, remotePort });
     return { socket, asks: () => begins.forEach((begin) => begin()) };
   }
 
@@ -71,41 +65,41 @@ describe('ConnectionGate, many behind one address', () => {
     const [first, second, third, fourth] = [await greet(), await greet(), await greet(), await greet()];
     first.asks();
     third.asks();
-    clock.advance(PLACE_KEPT_MS);
+    clock.advance(EVICTION_GRACE_MS);
     const gone = cut(second.socket);
     const fifth = await greet();
     await gone;
     expect([first, third, fourth, fifth].map(({ socket }) => socket.destroyed)).to.deep.equal([false, false, false, false]);
-    expect(gate.figures).to.include({ refusedCount: 1, faultyCount: 0, silentCount: 0 });
+    expect(limiter.stats).to.include({ refusedCount: 1, faultyCount: 0, silentCount: 0 });
   });
 
   it('refuses who comes when all have asked for something, or have only just come; another address has room', async () => {
     for (let count = 0; count < 3; count += 1) (await greet()).asks();
-    clock.advance(PLACE_KEPT_MS);
+    clock.advance(EVICTION_GRACE_MS);
     await greet();
     await cut(await dial({ says: PREFACE }));
     const neighbours = [await greet(NEIGHBOUR), await greet(NEIGHBOUR)];
     await cut(await dial({ says: PREFACE, from: NEIGHBOUR }));
-    expect(gate.figures).to.include({ openCount: 6, refusedCount: 2 });
+    expect(limiter.stats).to.include({ openCount: 6, refusedCount: 2 });
     expect(neighbours.some(({ socket }) => socket.destroyed)).to.equal(false);
   });
 
   it('does not hold silence against an address, however often; half a beginning it does', async () => {
     const fall = async (says: string): Promise<void> => {
       const four = await Promise.all(Array.from({ length: 4 }, () => dial({ says })));
-      await until(() => gate.figures.openCount === 4);
+      await until(() => limiter.stats.openCount === 4);
       // What they say is read.
       await new Promise((resolve) => setTimeout(resolve, 1));
       const ends = four.map(cut);
-      clock.advance(SILENCE_MAX_MS);
+      clock.advance(PREFACE_TIMEOUT_MS);
       await Promise.all(ends);
-      await until(() => gate.figures.openCount === 0);
+      await until(() => limiter.stats.openCount === 0);
     };
     for (let count = 0; count < FAULTS_MAX; count += 4) await fall('');
-    expect(gate.figures.silentCount).to.equal(FAULTS_MAX);
-    expect(ledger.blame(LOCAL, FAULTS_MAX - 4)).to.equal(true);
+    expect(limiter.stats.silentCount).to.equal(FAULTS_MAX);
+    expect(tracker.penalize(LOCAL, FAULTS_MAX - 4)).to.equal(true);
     await fall(PREFACE.slice(0, 8));
-    expect(ledger.blame(LOCAL, (SILENCE_MAX_MS / 1_000) * FAULTS_FORGOTTEN_PER_SECOND)).to.equal(false);
+    expect(tracker.penalize(LOCAL, (PREFACE_TIMEOUT_MS / 1_000) * FAULT_DECAY_PER_SECOND)).to.equal(false);
   });
 
   it('reads what came while the process stood still before it takes a connection for silent', async () => {
@@ -113,8 +107,8 @@ describe('ConnectionGate, many behind one address', () => {
     const remotePort = socket.localPort ?? 0;
     socket.write(PREFACE);
     // Its bytes are in the kernel, and nothing was read since.
-    clock.advance(SILENCE_MAX_MS);
+    clock.advance(PREFACE_TIMEOUT_MS);
     await until(() => admitted.has(remotePort) || socket.destroyed);
-    expect(gate.figures).to.include({ openCount: 1, silentCount: 0 });
+    expect(limiter.stats).to.include({ openCount: 1, silentCount: 0 });
   });
 });

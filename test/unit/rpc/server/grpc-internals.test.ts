@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Server, type ServerOptions } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { areInternalsOf, GRPC_TESTED, hasInternals } from '../../../../src/rpc/server/grpc-internals.js';
+import { probeInternals, GRPC_TESTED, hasInternals } from '../../../../src/rpc/server/grpc-internals.js';
 import { projectRoot } from '../../../project-root.js';
 
 /** A grpc-js that is not the tested one in one thing: `change` makes it so, in a server that was just made. */
@@ -58,7 +58,7 @@ describe('the internals of grpc-js', () => {
     }),
   })) {
     it(`are not used at all when ${what}`, () => {
-      expect(areInternalsOf(make)).to.equal(false);
+      expect(probeInternals(make)).to.equal(false);
     });
   }
 });

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { constants, type Http2Server } from 'node:http2';
 import { expect } from 'chai';
 import { FairQueue } from '../../../../src/base/scheduler.js';
-import { CALLS_TURN_MS, CALLS_WAITING_MAX, keepFromGrpc } from '../../../../src/rpc/server/http2-guard.js';
+import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-guard.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 /** As Node tells of a call. */
@@ -23,7 +23,7 @@ class FakeCall extends EventEmitter {
   }
 }
 
-describe('calls on their way to grpc-js', () => {
+describe('guardStreams', () => {
   /** What it takes to begin one, in ms. */
   const BEGIN_MS = 0.9;
   let clock: VirtualClock;
@@ -40,8 +40,8 @@ describe('calls on their way to grpc-js', () => {
       begun.push(call);
       clock.stall(BEGIN_MS);
     });
-    const turns = new FairQueue(clock, { msPerTurn: CALLS_TURN_MS });
-    keepFromGrpc(server as Http2Server, { clock, turns, takes: () => false, onTakenBack: (end) => takenBack.push(end) });
+    const queue = new FairQueue(clock, { msPerTurn: CALLS_TURN_MS });
+    guardStreams(server as Http2Server, { clock, queue, tryServe: () => false, onStreamReset: (end) => takenBack.push(end) });
   });
 
   const come = (count: number, address?: string): FakeCall[] =>

@@ -7,19 +7,15 @@ import { systemClock } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { type GetRouteRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
 import { REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
-import { AGE_MAX_MS, LOOK_EVERY_MS, NOTICE_MS } from '../../../../src/rpc/server/connection-age.js';
-import {
-  BUSY_CONNECTIONS_OF_ONE_MAX,
-  CALLS_OF_LATER_MAX,
-  FAULTS_FORGOTTEN_PER_SECOND,
-  FAULTS_MAX,
-  SILENCE_MAX_MS,
-} from '../../../../src/rpc/server/connection-limiter.js';
-import { HEADER_FIELDS_MAX, IDLE_FRAMES_PER_TURN_MAX } from '../../../../src/rpc/server/http2-guard.js';
+import { EXPIRY_CHECK_EVERY_MS, GOAWAY_DELIVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
+import { FULL_CONNECTIONS_PER_ADDRESS_MAX, PREFACE_TIMEOUT_MS, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/connection-limiter.js';
+import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-guard.js';
 import { HEADERS_MAX_BYTES } from '../../../../src/rpc/server/http2-layer.js';
-import { INTAKE_BYTES_MAX } from '../../../../src/rpc/server/message-reader.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/server/message-reader.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 import { callHeaders, FLAGS, frame, headerFrames, PREFACE as PREFACE_BYTES, TYPES } from '../../../security/raw-http2.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
@@ -29,7 +25,7 @@ const RESOURCE_EXHAUSTED = '8';
 const GREETING = Buffer.concat([PREFACE_BYTES, frame({ type: TYPES.settings })]);
 const UNIMPLEMENTED = '12';
 
-describe('gates of a gRPC server', () => {
+describe('limiters of a gRPC server', () => {
   let clock: VirtualClock;
   let server: GrpcServer;
   let port: number;
@@ -83,13 +79,13 @@ describe('gates of a gRPC server', () => {
   const until = async (condition: () => boolean): Promise<void> => {
     while (!condition()) await new Promise((resolve) => setTimeout(resolve, 1));
   };
-  const connections = () => server.figures.connections;
+  const connections = () => server.stats.connections;
 
   it('cuts a connection that says nothing for too long, and one that says half of a preface', async () => {
     const silent = await dial();
     const half = await dial(PREFACE.slice(0, 10));
     await until(() => connections().openCount === 2);
-    clock.advance(SILENCE_MAX_MS - 1);
+    clock.advance(PREFACE_TIMEOUT_MS - 1);
     expect(connections()).to.include({ openCount: 2, silentCount: 0 });
     const ends = [cut(silent), cut(half)];
     clock.advance(1);
@@ -100,7 +96,7 @@ describe('gates of a gRPC server', () => {
 
   it('cuts at once what speaks something else', async () => {
     await cut(await dial('EHLO example.com\r\n'));
-    expect(connections()).to.include({ strangerCount: 1, silentCount: 0 });
+    expect(connections()).to.include({ wrongProtocolCount: 1, silentCount: 0 });
   });
 
   it('tells who speaks HTTP/1.1 that this is another port, and cuts it', async () => {
@@ -115,7 +111,7 @@ describe('gates of a gRPC server', () => {
         .to.match(/^HTTP\/1\.1 400 /)
         .and.to.include('this port speaks gRPC');
     }
-    expect(connections()).to.include({ strangerCount: 2, silentCount: 0 });
+    expect(connections()).to.include({ wrongProtocolCount: 2, silentCount: 0 });
   });
 
   it('lets a preface through that comes in pieces, and serves calls after it', async () => {
@@ -126,7 +122,7 @@ describe('gates of a gRPC server', () => {
     // An empty SETTINGS frame; the server answers with its own.
     socket.write(Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]));
     await answered;
-    clock.advance(SILENCE_MAX_MS);
+    clock.advance(PREFACE_TIMEOUT_MS);
     expect(connections()).to.include({ openCount: 1, silentCount: 0 });
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
     await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
@@ -135,12 +131,12 @@ describe('gates of a gRPC server', () => {
 
   it('lets the later ones of many connections of one address have fewer calls at once', async () => {
     const limits: (number | undefined)[] = [];
-    for (let count = 0; count <= BUSY_CONNECTIONS_OF_ONE_MAX; count++) {
+    for (let count = 0; count <= FULL_CONNECTIONS_PER_ADDRESS_MAX; count++) {
       const session = await http2();
       const [settings] = (await once(session, 'remoteSettings')) as [{ readonly maxConcurrentStreams?: number }];
       limits.push(settings.maxConcurrentStreams);
-      if (count < BUSY_CONNECTIONS_OF_ONE_MAX) continue;
-      await until(() => session.remoteSettings.maxConcurrentStreams === CALLS_OF_LATER_MAX);
+      if (count < FULL_CONNECTIONS_PER_ADDRESS_MAX) continue;
+      await until(() => session.remoteSettings.maxConcurrentStreams === REDUCED_CALLS_MAX);
     }
     expect(limits.slice(0, -1)).to.deep.equal(limits.slice(0, -1).fill(100));
   });
@@ -151,26 +147,26 @@ describe('gates of a gRPC server', () => {
     const call = halfCall(session).resume();
     call.end(Buffer.alloc(5));
     await once(call, 'end');
-    clock.advance(0.9 * AGE_MAX_MS - LOOK_EVERY_MS);
+    clock.advance(0.9 * MAX_CONNECTION_AGE_MS - EXPIRY_CHECK_EVERY_MS);
     expect(connections()).to.include({ openCount: 1, expiredCount: 0 });
-    clock.advance(0.1 * AGE_MAX_MS + LOOK_EVERY_MS);
+    clock.advance(0.1 * MAX_CONNECTION_AGE_MS + EXPIRY_CHECK_EVERY_MS);
     expect(connections().expiredCount).to.equal(1);
     await goaway;
-    clock.advance(NOTICE_MS);
+    clock.advance(GOAWAY_DELIVERY_MS);
     await until(() => connections().openCount === 0);
   });
 
   it('ends a call whose request does not come, with a status, and forgets it', async () => {
     const stream = halfCall(await http2());
-    await until(() => server.figures.calls.openCount === 1);
+    await until(() => server.stats.calls.openCount === 1);
     const answer = once(stream, 'response') as Promise<[Record<string, string>]>;
     clock.advance(REQUEST_MAX_MS - 1);
-    expect(server.figures.calls.unfinishedCount).to.equal(0);
+    expect(server.stats.calls.unfinishedCount).to.equal(0);
     clock.advance(2_000);
     const [headers] = await answer;
     expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
     expect(decodeURI(headers['grpc-message'] ?? '')).to.equal(`the request did not come within ${REQUEST_MAX_MS} ms`);
-    await until(() => server.figures.calls.openCount === 0);
+    await until(() => server.stats.calls.openCount === 0);
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[Number(RESOURCE_EXHAUSTED), 1]], tookMs: REQUEST_MAX_MS });
   });
 
@@ -179,12 +175,12 @@ describe('gates of a gRPC server', () => {
     // One connection has room for fewer.
     const others = [await http2(), await http2(), await http2()];
     const oldest = halfCall(one);
-    await until(() => server.figures.calls.openCount === 1);
+    await until(() => server.stats.calls.openCount === 1);
     const answer = once(oldest, 'response') as Promise<[Record<string, string>]>;
     for (let count = 0; count < UNFINISHED_MAX; count += 1) for (const other of others.slice(count % 3, (count % 3) + 1)) halfCall(other);
     const [headers] = await answer;
     expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
-    expect(server.figures.calls).to.include({ openCount: UNFINISHED_MAX, unfinishedCount: 1 });
+    expect(server.stats.calls).to.include({ openCount: UNFINISHED_MAX, unfinishedCount: 1 });
     const channel = new GrpcChannel({ address: server.address, clock: systemClock });
     await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
     channel.close();
@@ -198,7 +194,7 @@ describe('gates of a gRPC server', () => {
       const first = halfCall(await http2());
       const answer = statusOf(first);
       first.write(part);
-      for (let heldBytes = part.length; heldBytes <= INTAKE_BYTES_MAX; heldBytes += part.length) halfCall(await http2()).write(part);
+      for (let heldBytes = part.length; heldBytes <= RECEIVE_BUDGET_BYTES; heldBytes += part.length) halfCall(await http2()).write(part);
       expect(await answer).to.equal(RESOURCE_EXHAUSTED);
       const channel = new GrpcChannel({ address: server.address, clock: systemClock });
       await channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 5_000 });
@@ -226,7 +222,7 @@ describe('gates of a gRPC server', () => {
     stream.end(Buffer.concat([Buffer.from([1, 0, 0, 0, 20]), gzipSync(Buffer.alloc(1))]));
     const [headers] = (await once(stream, 'response')) as [Record<string, string>];
     expect(headers).to.include({ 'grpc-status': UNIMPLEMENTED, 'grpc-accept-encoding': 'identity' });
-    expect(server.figures.calls.compressedCount).to.equal(1);
+    expect(server.stats.calls.compressedCount).to.equal(1);
   });
 
   it('takes no more headers than a call has use for', async () => {
@@ -243,8 +239,8 @@ describe('gates of a gRPC server', () => {
     const callWith = (fillerBytes: number, stream: number): Buffer =>
       headerFrames(callHeaders('/seqsvr.v1.RouteService/GetRoute', [['x-filler', 'x'.repeat(fillerBytes)]]), stream);
     socket.write(Buffer.concat([acknowledged, callWith(HEADERS_MAX_BYTES, 1), callWith(HEADERS_MAX_BYTES / 2, 3)]));
-    await until(() => server.figures.calls.openCount > 0);
-    expect(server.figures.calls.openCount).to.equal(1);
+    await until(() => server.stats.calls.openCount > 0);
+    expect(server.stats.calls.openCount).to.equal(1);
   });
 
   it('takes no call with more header fields than any has use for, from who does not acknowledge the bound either', async () => {
@@ -254,8 +250,8 @@ describe('gates of a gRPC server', () => {
       return headerFrames(callHeaders('/seqsvr.v1.RouteService/GetRoute', more), stream);
     };
     socket.write(Buffer.concat([GREETING, callWith(HEADER_FIELDS_MAX, 1), callWith(HEADER_FIELDS_MAX / 2, 3)]));
-    await until(() => server.figures.calls.openCount > 0);
-    expect(server.figures.calls.openCount).to.equal(1);
+    await until(() => server.stats.calls.openCount > 0);
+    expect(server.stats.calls.openCount).to.equal(1);
   });
 
   it('keeps an address out for a while whose connections break HTTP/2 itself', async () => {
@@ -269,7 +265,7 @@ describe('gates of a gRPC server', () => {
       socket.write(Buffer.concat([GREETING, nonsense]));
       await end;
     }
-    clock.advance((FAULTS_MAX / FAULTS_FORGOTTEN_PER_SECOND) * 1_000);
+    clock.advance((FAULTS_MAX / FAULT_DECAY_PER_SECOND) * 1_000);
     await http2();
   });
 
@@ -277,15 +273,15 @@ describe('gates of a gRPC server', () => {
     const pings = (count: number): Buffer =>
       Buffer.concat(Array.from({ length: count }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) })));
     const honest = await dial();
-    honest.write(Buffer.concat([GREETING, pings(IDLE_FRAMES_PER_TURN_MAX / 2)]));
+    honest.write(Buffer.concat([GREETING, pings(CONTROL_FRAMES_PER_TURN_MAX / 2)]));
     await once(honest, 'data');
     const end = cut(honest);
-    honest.write(pings(IDLE_FRAMES_PER_TURN_MAX + 1));
+    honest.write(pings(CONTROL_FRAMES_PER_TURN_MAX + 1));
     await end;
     expect(connections().faultyCount).to.equal(1);
     await cut(await dial());
     expect(connections().faultyCount).to.equal(2);
-    clock.advance((FAULTS_MAX / FAULTS_FORGOTTEN_PER_SECOND) * 1_000);
+    clock.advance((FAULTS_MAX / FAULT_DECAY_PER_SECOND) * 1_000);
     await http2();
   });
 
@@ -322,8 +318,8 @@ describe('gates of a gRPC server', () => {
     socket.write(Buffer.concat([frame({ type: TYPES.settings }), ...takenBack]));
     // This one is not: once it is here, so were they.
     socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
-    await until(() => server.figures.calls.openCount === 1 && socket.bytesRead > 0);
-    expect(server.figures.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
+    await until(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
+    expect(server.stats.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
     const end = cut(socket);
     const more = Array.from({ length: FAULTS_MAX }, (_, at) => 203 + 2 * at).flatMap((stream) => [
       frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload }),
@@ -331,7 +327,7 @@ describe('gates of a gRPC server', () => {
     ]);
     socket.write(Buffer.concat(more));
     await end;
-    await until(() => server.figures.calls.openCount === 0);
+    await until(() => server.stats.calls.openCount === 0);
     expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
   });
 
@@ -340,10 +336,10 @@ describe('gates of a gRPC server', () => {
     const socket = await dial();
     const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
     socket.write(Buffer.concat([GREETING, frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload })]));
-    await until(() => server.figures.calls.openCount === 1);
+    await until(() => server.stats.calls.openCount === 1);
     socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.of(0, 0, 0, constants.NGHTTP2_CANCEL) }));
-    await until(() => server.figures.calls.openCount === 0);
-    expect(server.figures.calls).to.include({ refusedCount: 0, unfinishedCount: 0 });
+    await until(() => server.stats.calls.openCount === 0);
+    expect(server.stats.calls).to.include({ refusedCount: 0, unfinishedCount: 0 });
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[1, 1]], tookMs: 0 });
   });
 
@@ -356,7 +352,7 @@ describe('gates of a gRPC server', () => {
 
   /** By the clock of the server. */
   function countedOf(method: string) {
-    const found = server.figures.methods.find((counts) => counts.method === method);
+    const found = server.stats.methods.find((counts) => counts.method === method);
     const handled = [...(found?.codeCounts ?? [])].flatMap((count, code) => (count > 0 ? [[code, count]] : []));
     return { startedCount: found?.startedCount, handled, tookMs: found?.durationSumMs };
   }

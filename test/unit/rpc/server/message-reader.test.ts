@@ -1,13 +1,13 @@
 import { expect } from 'chai';
-import { Intake, INTAKE_BYTES_MAX, MessageReader } from '../../../../src/rpc/server/message-reader.js';
+import { ReceiveBudget, RECEIVE_BUDGET_BYTES, MessageReader } from '../../../../src/rpc/server/message-reader.js';
 import { SeededRandom } from '../../seeded-random.js';
 
 const MIB = 1024 * 1024;
 
-describe('messages on their way', () => {
-  let intake: Intake;
+describe('MessageReader', () => {
+  let budget: ReceiveBudget;
   let givenUp: string[];
-  const reader = (name: string): MessageReader => new MessageReader(intake, () => givenUp.push(name));
+  const reader = (name: string): MessageReader => new MessageReader(budget, () => givenUp.push(name));
   const message = (length: number, said = length): Buffer => {
     const bytes = Buffer.alloc(5 + length, length % 251);
     bytes.writeUInt8(0, 0);
@@ -18,7 +18,7 @@ describe('messages on their way', () => {
   const beginning = (length: number): Buffer => message(length, 4 * MIB);
 
   beforeEach(() => {
-    intake = new Intake(4 * MIB);
+    budget = new ReceiveBudget(4 * MIB);
     givenUp = [];
   });
 
@@ -36,7 +36,7 @@ describe('messages on their way', () => {
       }
       expect(Buffer.concat(read).equals(bytes)).to.equal(true);
       expect(read.map(({ length }) => length)).to.deep.equal(messages.map(({ length }) => length));
-      expect(intake.heldBytes).to.equal(0);
+      expect(budget.heldBytes).to.equal(0);
     }
   });
 
@@ -50,30 +50,30 @@ describe('messages on their way', () => {
   it('hold no more than twice what has come, whatever their prefix says', () => {
     const one = reader('one');
     one.write(beginning(0).subarray(0, 3));
-    expect(intake.heldBytes).to.equal(5);
+    expect(budget.heldBytes).to.equal(5);
     one.write(beginning(0).subarray(3));
     one.write(Buffer.alloc(1_000));
-    expect(intake.heldBytes).to.be.within(1_005, 2_010);
+    expect(budget.heldBytes).to.be.within(1_005, 2_010);
   });
 
   it('are given up, the oldest first, when all together hold too much', () => {
     const part = beginning(MIB);
     const first = reader('first');
-    const count = Math.floor(INTAKE_BYTES_MAX / (2 * part.length));
+    const count = Math.floor(RECEIVE_BUDGET_BYTES / (2 * part.length));
     first.write(part);
     for (let at = 1; at < count; at += 1) reader(`later ${at}`).write(part);
     expect(givenUp).to.deep.equal([]);
     reader('last').write(part);
     expect(givenUp).to.deep.equal(['first']);
     expect(first.write(Buffer.alloc(MIB)), 'what comes after it means nothing').to.deep.equal([]);
-    expect(intake.heldBytes).to.be.at.most(INTAKE_BYTES_MAX);
+    expect(budget.heldBytes).to.be.at.most(RECEIVE_BUDGET_BYTES);
   });
 
   it('are forgotten with their call', () => {
     const one = reader('one');
     one.write(beginning(100));
     one.close();
-    expect(intake.heldBytes).to.equal(0);
+    expect(budget.heldBytes).to.equal(0);
     expect(givenUp).to.deep.equal([]);
   });
 
@@ -81,10 +81,10 @@ describe('messages on their way', () => {
     const one = reader('one');
     const [whole = Buffer.alloc(0)] = one.write(Buffer.concat([message(1_000), Buffer.alloc(3)]));
     one.keep(whole);
-    expect(intake.heldBytes).to.equal(whole.length);
+    expect(budget.heldBytes).to.equal(whole.length);
     one.close();
     one.keep(whole);
-    expect(intake.heldBytes).to.equal(0);
+    expect(budget.heldBytes).to.equal(0);
   });
 
   it('are refused by their prefix when they are too long', () => {

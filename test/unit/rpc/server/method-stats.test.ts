@@ -1,10 +1,10 @@
 import { expect } from 'chai';
 import { DURATION_BUCKETS } from '../../../../src/base/histogram.js';
-import { MethodFigures } from '../../../../src/rpc/server/method-stats.js';
+import { MethodStats } from '../../../../src/rpc/server/method-stats.js';
 
-describe('MethodFigures', () => {
-  const make = (requestStream = false, responseStream = false): MethodFigures =>
-    new MethodFigures('/seqsvr.v1.SeqService/Next', { requestStream, responseStream });
+describe('MethodStats', () => {
+  const make = (requestStream = false, responseStream = false): MethodStats =>
+    new MethodStats('/seqsvr.v1.SeqService/Next', { requestStream, responseStream });
 
   it('knows what it counts', () => {
     const { service, method } = make();

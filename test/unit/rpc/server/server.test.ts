@@ -6,7 +6,8 @@ import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js
 import { HealthCheckResponse_ServingStatus as Serving, HealthService } from '../../../../src/rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Health, type HealthSource } from '../../../../src/rpc/server/health.js';
-import { GrpcServer, Handlers, quietGrpc } from '../../../../src/rpc/server/server.js';
+import { GrpcServer, quietGrpc } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { type Answer, errorOf, startServer } from '../fixture.js';
 
@@ -203,10 +204,10 @@ describe('Health', () => {
     const stream = channel.serverStream(HealthService.watch, { service: '' });
     stream.on('error', () => undefined);
     await once(stream, 'data');
-    const watch = server.figures.methods.find(({ method }) => method === 'Watch');
+    const watch = server.stats.methods.find(({ method }) => method === 'Watch');
     expect([watch?.startedCount, watch?.codeCounts[1]]).to.deep.equal([1, 0]);
     stream.cancel();
-    while (server.figures.calls.openCount > 0) await new Promise((resolve) => setImmediate(resolve));
+    while (server.stats.calls.openCount > 0) await new Promise((resolve) => setImmediate(resolve));
     expect([watch?.startedCount, [...(watch?.codeCounts ?? [])].reduce((sum, count) => sum + count, 0), watch?.codeCounts[1]]).to.deep.equal([
       1, 1, 1,
     ]);

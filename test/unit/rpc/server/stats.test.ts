@@ -1,14 +1,14 @@
 import { expect } from 'chai';
-import { MethodFigures } from '../../../../src/rpc/server/method-stats.js';
-import { NO_FIGURES, sumFigures } from '../../../../src/rpc/server/server.js';
+import { MethodStats } from '../../../../src/rpc/server/method-stats.js';
+import { NO_SERVER_STATS, sumServerStats } from '../../../../src/rpc/server/server.js';
 
-describe('sumFigures', () => {
+describe('sumServerStats', () => {
   const figures = (unit: number) => ({
     connections: {
       openCount: unit,
       refusedCount: 2 * unit,
       silentCount: 3 * unit,
-      strangerCount: 4 * unit,
+      wrongProtocolCount: 4 * unit,
       faultyCount: 8 * unit,
       expiredCount: 11 * unit,
     },
@@ -16,8 +16,8 @@ describe('sumFigures', () => {
     methods: [calledOnce('/a.B/C'), calledOnce(`/a.B/Of${unit}`)],
   });
 
-  function calledOnce(path: string): MethodFigures {
-    const method = new MethodFigures(path, { requestStream: false, responseStream: false });
+  function calledOnce(path: string): MethodStats {
+    const method = new MethodStats(path, { requestStream: false, responseStream: false });
     method.started();
     method.handled(0, 1);
     return method;
@@ -25,12 +25,12 @@ describe('sumFigures', () => {
 
   it('adds every port of a process up, and a network without gates as nothing', () => {
     const { connections, calls } = figures(101);
-    const sum = sumFigures([{ figures: figures(1) }, {}, { figures: figures(100) }]);
+    const sum = sumServerStats([{ stats: figures(1) }, {}, { stats: figures(100) }]);
     expect([sum.connections, sum.calls]).to.deep.equal([connections, calls]);
   });
 
   it('has a method that two ports serve once, with the calls of both', () => {
-    const { methods } = sumFigures([{ figures: figures(1) }, { figures: figures(2) }]);
+    const { methods } = sumServerStats([{ stats: figures(1) }, { stats: figures(2) }]);
     const shown = methods.map(({ method, startedCount, codeCounts, durationCounts, durationSumMs }) => [
       method,
       startedCount,
@@ -46,6 +46,6 @@ describe('sumFigures', () => {
   });
 
   it('is nothing without ports', () => {
-    expect(sumFigures([])).to.deep.equal(NO_FIGURES);
+    expect(sumServerStats([])).to.deep.equal(NO_SERVER_STATS);
   });
 });

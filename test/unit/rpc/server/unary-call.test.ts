@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2';
 import { expect } from 'chai';
 import { GetRouteRequest, GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
-import type { CallContext } from '../../../../src/rpc/server/service.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { type CallContext, Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import type { Answer } from '../fixture.js';
 
@@ -114,7 +114,7 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     clock.advance(1);
     expect((await outcome).headers).to.include({ 'grpc-status': DEADLINE_EXCEEDED });
     late?.(EMPTY);
-    await until(() => server.figures.calls.openCount === 0);
+    await until(() => server.stats.calls.openCount === 0);
   });
 
   it('tells its handler how long its caller waits, and sets no timer for one that is answered at once', async () => {
@@ -144,6 +144,6 @@ describe('a unary call, as any HTTP/2 client sees it', () => {
     expect(context?.isCancelled()).to.equal(false);
     stream.close(constants.NGHTTP2_CANCEL);
     await until(() => context?.isCancelled() === true);
-    await until(() => server.figures.calls.openCount === 0);
+    await until(() => server.stats.calls.openCount === 0);
   });
 });

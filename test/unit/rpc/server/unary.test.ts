@@ -5,8 +5,9 @@ import { type Metadata, status } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
-import { type AskedCall, REST_MAX_MS } from '../../../../src/rpc/server/unary.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
+import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary-call.js';
 import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../security/raw-http2.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import type { Answer } from '../fixture.js';
@@ -14,7 +15,7 @@ import type { Answer } from '../fixture.js';
 const EMPTY: GetRouteResponse = { routing: undefined, routingDelta: undefined, sets: undefined };
 const PATH = RouteServiceService.getRoute.path;
 
-describe('the door of unary calls', () => {
+describe('UnaryFastPath', () => {
   let clock: VirtualClock;
   let server: GrpcServer;
   let session: ClientHttp2Session;
@@ -28,7 +29,7 @@ describe('the door of unary calls', () => {
     bugs = [];
     const handlers = new Handlers({ clock, onBug: (error) => bugs.push(error) });
     const handle = handlers.unary<GetRouteRequest, GetRouteResponse>((request, context) => answer(request, context));
-    const getRoute = (call: AskedCall<GetRouteRequest>, callback: Parameters<typeof handle>[1]): void => {
+    const getRoute = (call: HandlerCall<GetRouteRequest>, callback: Parameters<typeof handle>[1]): void => {
       metadata = call.metadata;
       handle(call, callback);
     };
@@ -66,13 +67,13 @@ describe('the door of unary calls', () => {
   const until = async (condition: () => boolean): Promise<void> => {
     while (!condition()) await new Promise((resolve) => setImmediate(resolve));
   };
-  const countOf = (code: status): number | undefined => server.figures.methods.find(({ method }) => method === 'GetRoute')?.codeCounts[code];
+  const countOf = (code: status): number | undefined => server.stats.methods.find(({ method }) => method === 'GetRoute')?.codeCounts[code];
 
   it('ends the stream of a refused call whose caller never ends it', async () => {
     const stream = begin();
     stream.write(Buffer.of(1, 0, 0, 0, 0, 0, 0, 0, 0, 0));
     expect((await statusOf(stream)).code).to.equal(status.UNIMPLEMENTED);
-    clock.advance(REST_MAX_MS - 1);
+    clock.advance(DISCARD_MAX_MS - 1);
     expect(stream.closed).to.equal(false);
     const closed = once(stream, 'close');
     clock.advance(1);
@@ -144,9 +145,9 @@ describe('the door of unary calls', () => {
     const socket = dial(Number(server.address.split(':')[1]), '127.0.0.1').resume();
     const headers = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1, payload: callHeaders(PATH) });
     socket.write(Buffer.concat([PREFACE, frame({ type: TYPES.settings }), headers, frame({ type: TYPES.data, stream: 1, payload: EMPTY_REQUEST })]));
-    await until(() => server.figures.calls.openCount === 1);
+    await until(() => server.stats.calls.openCount === 1);
     socket.write(frame({ type: TYPES.rstStream, stream: 1, payload: Buffer.alloc(4) }));
-    await until(() => server.figures.calls.openCount === 0);
+    await until(() => server.stats.calls.openCount === 0);
     socket.destroy();
     expect(count).to.equal(0);
   });
@@ -194,11 +195,11 @@ describe('the door of unary calls', () => {
     const stream = ask();
     stream.pause();
     await once(stream, 'response');
-    expect(server.figures.calls.openCount).to.equal(1);
+    expect(server.stats.calls.openCount).to.equal(1);
     let bytes = 0;
     stream.on('data', (chunk: Buffer) => (bytes += chunk.length));
     expect((await statusOf(stream)).code).to.equal(status.OK);
     expect(bytes).to.be.above(5_000_000);
-    await until(() => server.figures.calls.openCount === 0);
+    await until(() => server.stats.calls.openCount === 0);
   });
 });

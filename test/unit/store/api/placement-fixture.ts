@@ -1,7 +1,7 @@
 import { SeqError } from '../../../../src/base/errors.js';
 import type { AllocId } from '../../../../src/model/ids.js';
 import type { Applied } from '../../../../src/raft/driver/driver.js';
-import type { PlacementPort, PlannedMove, WishOptions } from '../../../../src/store/arbiter-port.js';
+import type { PlacementPort, PlannedMove, RequestOptions } from '../../../../src/store/arbiter-port.js';
 import type { StoreNode } from '../../../../src/store/node.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import type { Result } from '../../../../src/store/state/state-machine.js';
@@ -42,7 +42,7 @@ export class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'c
 
 /** An arbiter that plans what a test says, and carries it out itself. */
 export class StubPlacement implements PlacementPort {
-  heldBy: string | undefined;
+  blockedBy: string | undefined;
   moves: readonly PlannedMove[] = [];
   refusal: SeqError | undefined;
   readonly asked: unknown[] = [];
@@ -54,14 +54,14 @@ export class StubPlacement implements PlacementPort {
   async move(
     sections: { readonly firstSection: number; readonly sectionCount: number },
     to: AllocId,
-    options: WishOptions,
+    options: RequestOptions,
   ): Promise<readonly PlannedMove[]> {
     this.asked.push([sections, to, options]);
     if (this.refusal !== undefined) throw this.refusal;
     return this.moves;
   }
 
-  async rebalance(options: WishOptions): Promise<readonly PlannedMove[]> {
+  async rebalance(options: RequestOptions): Promise<readonly PlannedMove[]> {
     this.asked.push(options);
     return this.moves;
   }

@@ -3,13 +3,15 @@ import { systemClock } from '../../../../src/base/clock.js';
 import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
 import { parseAllocId, toSectionId } from '../../../../src/model/ids.js';
 import { DEFAULT_POLICY } from '../../../../src/model/policy.js';
-import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { PlacementServiceService as Placement } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 import { placementService } from '../../../../src/store/api/placement-service.js';
 import { RouteHistory } from '../../../../src/store/api/route-history.js';
 import type { PlannedMove } from '../../../../src/store/arbiter-port.js';
 import type { StoreNode } from '../../../../src/store/node.js';
+import { expectIdle } from '../../idle.js';
 import { CLUSTER_ID, raiseOf, releaseOf, run } from '../fixture.js';
 import { A, B, StubNode, StubPlacement } from './placement-fixture.js';
 
@@ -23,7 +25,7 @@ describe('PlacementService', () => {
   let placement: StubPlacement;
   let routes: RouteHistory;
   let server: GrpcServer;
-  let channel: Channel;
+  let channel: GrpcChannel;
 
   beforeEach(async () => {
     node = new StubNode();
@@ -36,9 +38,16 @@ describe('PlacementService', () => {
     channel = new GrpcChannel({ address: server.address, clock: systemClock });
   });
 
-  afterEach(() => {
-    channel.close();
-    server.cut();
+  // Whatever a test made fail, the service still works and nothing is left in flight.
+  afterEach(async () => {
+    node.isLeading = true;
+    node.isDeposed = false;
+    try {
+      await expectIdle(() => channel.call(Placement.getSets, {}, CALL), server, channel);
+    } finally {
+      channel.close();
+      server.cut();
+    }
   });
 
   const wirePolicy = (change: object = {}) => ({ ...DEFAULT_POLICY, standbys: [] as string[], ...change });
@@ -109,7 +118,7 @@ describe('PlacementService', () => {
 
   it('shows what the arbiter sees: who has what, who was heard, what holds it back and what it would do', async () => {
     node.store.assign(A, 0, 5);
-    placement.heldBy = 'paused by an operator';
+    placement.blockedBy = 'paused by an operator';
     placement.moves = B_GETS;
     const answer = await channel.call(Placement.getArbiter, {}, CALL);
     expect(answer).to.deep.include({ term: 1n, heldBackBy: 'paused by an operator', unassignedCount: 65, movingCount: 0, policy: wirePolicy() });
@@ -227,7 +236,7 @@ describe('PlacementService', () => {
     const wrong: readonly [string, object, string][] = [
       ['a placement that is none', { placement: 'random' }, "got 'random'"],
       ['a standby that is not there', { placement: 'primary-standby', standbys: ['c3'] }, 'standby c3 is not registered'],
-      ['standbys of a balanced one', { standbys: ['b2'] }, 'only with it'],
+      ['standbys of a balanced one', { standbys: ['b2'] }, 'other placements allow none'],
       ['no moves at all', { movesInFlightMax: 0 }, 'movesInFlightMax must be a whole number in [1,'],
       ['a share above all', { silentShareMaxPercent: 101 }, 'got 101'],
     ];

@@ -5,17 +5,20 @@ import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
 import type { Incarnation } from '../../../../src/model/ids.js';
 import { NO_VERSION } from '../../../../src/model/version.js';
 import type { Applied } from '../../../../src/raft/driver/driver.js';
-import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js';
+import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { versionToWire } from '../../../../src/rpc/codec/model.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { StoreServiceService as Store, type WatchResponse } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
-import { assignmentOf, storeRouteService, storeService, Watchers } from '../../../../src/store/api/store-service.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
+import { assignmentOf, storeRouteService, storeService } from '../../../../src/store/api/store-service.js';
+import { Watchers } from '../../../../src/store/api/watchers.js';
 import type { LeaseAuthority } from '../../../../src/store/arbiter-port.js';
 import type { StoreNode } from '../../../../src/store/node.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import type { Result } from '../../../../src/store/state/state-machine.js';
 import type { StoreState } from '../../../../src/store/state/state.js';
+import { expectIdle } from '../../idle.js';
 import { CLUSTER_ID, GENERATION, GEOMETRY, INIT, run, TestReplica } from '../fixture.js';
 
 const A = run('a1');
@@ -57,15 +60,15 @@ class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'propose'
 }
 
 class StubAuthority implements LeaseAuthority {
-  readonly heardOf: Incarnation[] = [];
+  readonly identityOf: Incarnation[] = [];
   mayAnswer = true;
 
   mayRenew(): boolean {
     return this.mayAnswer;
   }
 
-  heard(incarnation: Incarnation): void {
-    this.heardOf.push(incarnation);
+  recordRenewal(incarnation: Incarnation): void {
+    this.identityOf.push(incarnation);
   }
 
   heardMsAgo(): undefined {
@@ -78,7 +81,7 @@ describe('StoreService', () => {
   let authority: StubAuthority;
   let watchers: Watchers;
   let server: GrpcServer;
-  let channel: Channel;
+  let channel: GrpcChannel;
 
   beforeEach(async () => {
     node = new StubNode();
@@ -94,9 +97,17 @@ describe('StoreService', () => {
     channel = new GrpcChannel({ address: server.address, clock: systemClock });
   });
 
-  afterEach(() => {
-    channel.close();
-    server.cut();
+  // Whatever a test made fail, the service still works and nothing is left in flight.
+  afterEach(async () => {
+    node.isLeading = true;
+    node.duringConfirmation = () => undefined;
+    if (node.state.cluster === undefined) node.store.run(INIT);
+    try {
+      await expectIdle(() => register(run('f9')), server, channel);
+    } finally {
+      channel.close();
+      server.cut();
+    }
   });
 
   const renew = (ask: object = {}) => channel.call(Store.renew, { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, ...ask }, CALL);
@@ -124,7 +135,7 @@ describe('StoreService', () => {
       const error = await call.catch((caught: unknown) => caught);
       expect(SeqError.is(error, 'PERMISSION_DENIED') && error.message).to.include(words);
     }
-    expect([node.proposed, authority.heardOf]).to.deep.equal([[], []]);
+    expect([node.proposed, authority.identityOf]).to.deep.equal([[], []]);
   });
 
   describe('renew', () => {
@@ -136,12 +147,12 @@ describe('StoreService', () => {
         { firstSection: 0, sectionCount: 70, epoch: 1n, base: 0n, maxSeq: 100n, leaving: false, nextAllocId: '', handoff: undefined },
       ]);
       expect((await renew({ routingVersion: versionToWire(node.state.version) })).assignment).to.equal(undefined);
-      expect(authority.heardOf).to.deep.equal([A.incarnation, A.incarnation]);
+      expect(authority.identityOf).to.deep.equal([A.incarnation, A.incarnation]);
     });
 
     const changes: readonly (readonly [string, () => void, ErrorCode, string])[] = [
       ['the run is superseded', () => node.store.register(LATER_A), 'NOT_OWNER', 'superseded'],
-      ['the arbiter disowns the run', () => (authority.mayAnswer = false), 'UNAVAILABLE', 'being given away'],
+      ['the arbiter disowns the run', () => (authority.mayAnswer = false), 'UNAVAILABLE', 'being reassigned'],
       ['the node no longer leads', () => (node.isLeading = false), 'NOT_LEADER', 's2 does'],
     ];
     for (const [name, change, code, why] of changes) {
@@ -150,7 +161,7 @@ describe('StoreService', () => {
         await expectError(renew(), code, why);
         node.duringConfirmation = () => undefined;
         await expectError(renew(), code, why);
-        expect(authority.heardOf, 'what was not answered does not count').to.deep.equal([]);
+        expect(authority.identityOf, 'what was not answered does not count').to.deep.equal([]);
       });
     }
 
@@ -165,7 +176,7 @@ describe('StoreService', () => {
       const [error] = (await once(
         stream.on('data', () => undefined),
         'error',
-      ).catch((reason: unknown) => [reason])) as [Parameters<Channel['errorOf']>[0]];
+      ).catch((reason: unknown) => [reason])) as [Parameters<GrpcChannel['errorOf']>[0]];
       expect(channel.errorOf(error).code).to.equal('NOT_LEADER');
     });
 
@@ -185,7 +196,7 @@ describe('StoreService', () => {
         throw NOT_LEADER;
       };
       await expectError(renew(), 'NOT_LEADER', 's2');
-      expect(authority.heardOf).to.deep.equal([]);
+      expect(authority.identityOf).to.deep.equal([]);
     });
   });
 
@@ -326,7 +337,7 @@ describe('StoreService', () => {
       watchers.push();
       const [second] = (await once(stream, 'data')) as [WatchResponse];
       expect(second.assignment?.windows.length).to.equal(1);
-      expect(authority.heardOf).to.deep.equal([]);
+      expect(authority.identityOf).to.deep.equal([]);
       const ended = once(stream, 'end');
       watchers.close();
       stream.resume();
@@ -335,10 +346,10 @@ describe('StoreService', () => {
 
     it('is refused for a former run and by a node that does not lead', async () => {
       node.store.register(LATER_A);
-      const [refused] = (await once(watch(), 'error')) as [Parameters<Channel['errorOf']>[0]];
+      const [refused] = (await once(watch(), 'error')) as [Parameters<GrpcChannel['errorOf']>[0]];
       expect(channel.errorOf(refused)).to.deep.include({ code: 'NOT_OWNER', definite: true });
       node.isLeading = false;
-      const [elsewhere] = (await once(watch(LATER_A), 'error')) as [Parameters<Channel['errorOf']>[0]];
+      const [elsewhere] = (await once(watch(LATER_A), 'error')) as [Parameters<GrpcChannel['errorOf']>[0]];
       expect(channel.errorOf(elsewhere)).to.deep.include({ code: 'NOT_LEADER', definite: true });
     });
   });

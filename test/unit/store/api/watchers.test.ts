@@ -3,7 +3,7 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { NO_VERSION, type Version } from '../../../../src/model/version.js';
 import type { Assignment, WatchResponse } from '../../../../src/rpc/gen/seqsvr/v1/store.js';
-import { Watchers, type WatchStream } from '../../../../src/store/api/store-service.js';
+import { Watchers, type WatchStream } from '../../../../src/store/api/watchers.js';
 import { run } from '../fixture.js';
 
 /** The stream of one AllocSvr, which reads when the test says so. */
@@ -100,7 +100,7 @@ describe('watchers', () => {
   it('are at most 10,000, and a place that became free is given again', () => {
     const streams = Array.from({ length: 10_000 }, () => watch('a1'));
     expect(() => watch('a2'))
-      .to.throw(SeqError, '10000 AllocSvrs watch already')
+      .to.throw(SeqError, '10000 AllocSvrs are already watching')
       .that.satisfies((error: SeqError) => error.code === 'RESOURCE_EXHAUSTED');
     streams[0]!.emit('close');
     expect(watch('a2').written.length).to.equal(1);

@@ -23,13 +23,13 @@ describe('LeaderFinder', () => {
 
   it('follows a redirect, also to an address that is not among the endpoints', () => {
     const leader = finder();
-    leader.redirect({ from: 'a:1', to: 'x:9', askedMs: 0 });
+    leader.redirect({ from: 'a:1', to: 'x:9', sentAtMs: 0 });
     expect(leader.target).to.equal('x:9');
   });
 
   it('asks somebody else after a redirect that led nowhere', () => {
     const leader = finder();
-    leader.redirect({ from: 'a:1', to: 'x:9', askedMs: 0 });
+    leader.redirect({ from: 'a:1', to: 'x:9', sentAtMs: 0 });
     leader.fail('x:9');
     expect(leader.target).to.equal('b:1');
   });
@@ -38,7 +38,7 @@ describe('LeaderFinder', () => {
     const leader = finder();
     leader.confirm('c:1', 100);
     leader.fail('a:1');
-    leader.redirect({ from: 'a:1', to: 'b:1', askedMs: 0 });
+    leader.redirect({ from: 'a:1', to: 'b:1', sentAtMs: 0 });
     expect(leader.target).to.equal('c:1');
   });
 
@@ -56,16 +56,16 @@ describe('LeaderFinder', () => {
     leader.silent('a:1', 0);
     leader.silent('b:1', 0);
     expect(leader.target).to.equal('c:1');
-    leader.redirect({ from: 'a:1', to: 'b:1', askedMs: 0 });
+    leader.redirect({ from: 'a:1', to: 'b:1', sentAtMs: 0 });
     expect(leader.target).to.equal('b:1');
     leader.confirm('b:1', 100);
-    leader.redirect({ from: 'a:1', to: 'c:1', askedMs: 50 });
+    leader.redirect({ from: 'a:1', to: 'c:1', sentAtMs: 50 });
     expect(leader.target).to.equal('b:1');
   });
 
   it('counts a leader that a redirect named as news when it first answers', () => {
     const leader = finder();
-    leader.redirect({ from: 'a:1', to: 'b:1', askedMs: 0 });
+    leader.redirect({ from: 'a:1', to: 'b:1', sentAtMs: 0 });
     expect(leader.confirm('b:1', 100)).to.equal(true);
   });
 });

@@ -8,6 +8,7 @@ import type { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type Assignment, StoreClient } from '../../../../src/store/client/client.js';
 import { FakeStore } from '../../alloc/fake-store.js';
 import { serveStore } from '../../alloc/store-over-wire.js';
+import { expectIdle } from '../../idle.js';
 
 const ME = { allocId: 'a' as AllocId, incarnation: 'ab'.repeat(16) as Incarnation };
 const REGISTER = { ...ME, address: 'a:1', zone: '', clusterId: '' };
@@ -56,6 +57,11 @@ describe('StoreClient', () => {
     );
   const toLeader = (address: string): SeqError => new SeqError('NOT_LEADER', 'not me', { redirect: { id: '2', address } });
   const noLeader = new SeqError('NOT_LEADER', 'nobody leads');
+  /** Ends all refusals and expects a good call, with nothing left in flight. */
+  const expectRecovery = (): Promise<void> => {
+    refusals.fill(undefined);
+    return expectIdle(() => client.raise(RAISE, { timeoutMs: 5000 }), client);
+  };
 
   beforeEach(() => {
     store = new FakeStore();
@@ -139,6 +145,7 @@ describe('StoreClient', () => {
     const error = await errorOf(client.load(ME, { timeoutMs: 400 }));
     expect(error.code).to.equal('UNAVAILABLE');
     expect(askedCounts[0]! + askedCounts[1]!).to.be.within(3, 40);
+    await expectRecovery();
   });
 
   it('says "certainly not" when every node refused, and never shows NOT_LEADER', async () => {
@@ -147,15 +154,17 @@ describe('StoreClient', () => {
     const error = await errorOf(client.raise(RAISE, { timeoutMs: 400 }));
     expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
     expect(error.message).to.include('raise').and.to.include('nobody leads');
+    await expectRecovery();
   });
 
-  it('sends the raises of one turn in one request, each call with outcomes and retries of its own', async () => {
+  it('sends the raises of one call in one request, also after a redirect, and returns an outcome for each', async () => {
     const leader = await node();
     const follower = await node(toLeader(leader.address));
     connectTo([follower.address]);
-    const raises = RAISE.raises[0]!;
-    const calls = [500n, 600n, 700n].map((to) => client.raise({ ...ME, raises: [{ ...raises, to: to as Seq }] }, { timeoutMs: 1000 }));
-    expect(await Promise.all(calls)).to.deep.equal([500n, 600n, 700n].map((maxSeq) => [{ type: 'raised', maxSeq }]));
+    const raises = [500n, 600n, 700n].map((to) => ({ ...RAISE.raises[0]!, to: to as Seq }));
+    expect(await client.raise({ ...ME, raises }, { timeoutMs: 1000 })).to.deep.equal(
+      [500n, 600n, 700n].map((maxSeq) => ({ type: 'raised', maxSeq })),
+    );
     expect(askedCounts).to.deep.equal([1, 1]);
   });
 
@@ -164,6 +173,7 @@ describe('StoreClient', () => {
     const startMs = clock.nowMs();
     expect(await errorOf(client.raise(RAISE, { timeoutMs: 200 }))).to.include({ code: 'TIMEOUT', definite: false });
     expect(clock.nowMs() - startMs).to.be.within(150, 1500);
+    await expectIdle(client);
   });
 
   it('hands a refusal of the leader on at once', async () => {
@@ -175,6 +185,7 @@ describe('StoreClient', () => {
       message: 'incarnation x is superseded',
     });
     expect(askedCounts).to.deep.equal([1]);
+    await expectRecovery();
   });
 
   it('ends with ABORTED and the reason when its signal is aborted, also while it pauses', async () => {
@@ -185,6 +196,7 @@ describe('StoreClient', () => {
     clock.after(60, () => abort.abort(reason));
     const error = await errorOf(client.raise(RAISE, { timeoutMs: 5000, signal: abort.signal }));
     expect(error).to.include({ code: 'ABORTED', cause: reason });
+    await expectRecovery();
   });
 
   it('makes exactly one attempt for a renewal, and learns from it for the next', async () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { CallBudget, isWorthRetrying, type StoreCall } from '../../../../src/store/client/retry.js';
+import { CallBudget, isRetryable, type StoreCall } from '../../../../src/store/client/retry.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
@@ -88,9 +88,9 @@ describe('CallBudget', () => {
   });
 
   it('tells apart what another StoreSvr may answer better', () => {
-    expect(isWorthRetrying(notLeader)).to.equal(true);
-    expect(isWorthRetrying(new SeqError('CLOSED', 'the server closes', { endpoint: 'a:1' }))).to.equal(true);
-    expect(isWorthRetrying(new SeqError('CLOSED', 'our own end'))).to.equal(false);
-    expect(isWorthRetrying(new SeqError('NOT_OWNER', 'superseded'))).to.equal(false);
+    expect(isRetryable(notLeader)).to.equal(true);
+    expect(isRetryable(new SeqError('CLOSED', 'the server closes', { endpoint: 'a:1' }))).to.equal(true);
+    expect(isRetryable(new SeqError('CLOSED', 'our own end'))).to.equal(false);
+    expect(isRetryable(new SeqError('NOT_OWNER', 'superseded'))).to.equal(false);
   });
 });

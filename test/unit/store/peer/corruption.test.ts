@@ -9,11 +9,11 @@ import type { Message } from '../../../../src/raft/message.js';
 import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../../src/rpc/codec/peer.js';
 import { raftFromWire } from '../../../../src/rpc/codec/raft.js';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { Handlers } from '../../../../src/rpc/server/server.js';
+import { Handlers } from '../../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../../src/store/peer/transport.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
-import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, PeerStage, snapshotOf, uuidOf } from './fixture.js';
+import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, PeerFixture, snapshotOf, uuidOf } from './fixture.js';
 
 const ROUNDS = 5_000;
 
@@ -63,7 +63,7 @@ class FakeStream extends EventEmitter {
 describe('bytes from peers that are not as they were sent', function () {
   this.timeout(60_000);
 
-  function reception() {
+  function inbound() {
     const received: Message[] = [];
     const checkpoints: unknown[] = [];
     const clock = new VirtualClock();
@@ -100,7 +100,7 @@ describe('bytes from peers that are not as they were sent', function () {
 
   it(`never throw, and never become a message that was not sent whole (${ROUNDS} streams of messages)`, () => {
     const random = new SeededRandom(20_261);
-    const { received, transport, bugs, feed, clock } = reception();
+    const { received, transport, bugs, feed, clock } = inbound();
     const harmed = new Map<string, number>();
     for (let round = 0; round < ROUNDS; round += 1) {
       const sent = Array.from({ length: 4 }, (_, at) => (at % 2 === 0 ? heartbeat(1, 2, round + 1) : append(1, 2, noise(random, 30), at + 1)));
@@ -126,7 +126,7 @@ describe('bytes from peers that are not as they were sent', function () {
 
   it('never throw, and never become a snapshot that was not sent whole (2,000 streams of snapshots)', () => {
     const random = new SeededRandom(20_262);
-    const { received, transport, bugs, feed } = reception();
+    const { received, transport, bugs, feed } = inbound();
     const snapshots = [3_000, 5_000, 700].map((count, at) =>
       snapshotOf(
         bytesOf(count).map((byte) => byte ^ at),
@@ -154,9 +154,9 @@ describe('bytes from peers that are not as they were sent', function () {
   });
 
   it('do no harm to a listener: whatever comes in, a right hello is answered', async () => {
-    const stage = new PeerStage();
+    const fixture = new PeerFixture();
     const random = new SeededRandom(20_264);
-    const two = stage.peer(2);
+    const two = fixture.peer(2);
     const address = await two.listen();
     const port = Number(address.split(':')[1]);
     for (let round = 0; round < 100; round += 1) {
@@ -169,19 +169,19 @@ describe('bytes from peers that are not as they were sent', function () {
       await new Promise((resolve) => void socket.on('close', resolve));
     }
     for (let round = 0; round < 100; round += 1) {
-      const stream = stage.strangerTo(address, round % 2 === 0 ? 'deliver' : 'installSnapshot');
+      const stream = fixture.rawStreamTo(address, round % 2 === 0 ? 'deliver' : 'installSnapshot');
       stream.write(random.chance(0.5) ? noise(random, 1 + random.below(100)) : flippedBit(helloFrame(), random));
       const [error] = (await once(stream, 'error')) as [Error];
       expect(error.message).to.match(/checksum/);
     }
-    const tooLong = stage.strangerTo(address);
+    const tooLong = fixture.rawStreamTo(address);
     tooLong.write(Buffer.alloc(17 * 1024 * 1024));
     await once(tooLong, 'error');
-    const stream = stage.strangerTo(address);
+    const stream = fixture.rawStreamTo(address);
     stream.write(helloFrame());
     await once(stream, 'data');
     expect([two.received, two.transport.counts.refused.badFrame]).to.deep.equal([[], 100]);
-    await stage.close();
+    await fixture.close();
   });
 
   it(`never come out of the codec as a message that breaks a rule (${ROUNDS} forged frames)`, () => {
@@ -199,7 +199,7 @@ describe('bytes from peers that are not as they were sent', function () {
         isTransfer: false,
       });
       try {
-        const opened = deliverRequest.open(resealed(flippedBit(frame, random)));
+        const opened = deliverRequest.verifyAndDecode(resealed(flippedBit(frame, random)));
         if (opened.frame?.$case !== 'messages') continue;
         for (const wire of opened.frame.value.messages) checkWellFormed(raftFromWire(wire));
         takenCount += 1;
@@ -216,13 +216,13 @@ describe('bytes from peers that are not as they were sent', function () {
 function snapshotFrames({ index, term, confState, data }: ReturnType<typeof snapshotOf>, random: SeededRandom): readonly Buffer[] {
   const sha256 = createHash('sha256').update(data).digest();
   const offer = { term: 7, at: { index, term }, confState, totalBytes: data.length, sha256, transferId: random.id128() };
-  const hello = snapshotRequest.seal({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
+  const hello = snapshotRequest.encode({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
   const chunks: Buffer[] = [];
   for (let offset = 0; offset < data.length; offset += 400) {
     const value = { offsetBytes: BigInt(offset), data: Buffer.from(data.subarray(offset, offset + 400)) };
-    chunks.push(snapshotRequest.seal({ frame: { $case: 'chunk', value } }));
+    chunks.push(snapshotRequest.encode({ frame: { $case: 'chunk', value } }));
   }
-  return [hello, snapshotRequest.seal({ frame: { $case: 'offer', value: offerToWire(offer) } }), ...chunks];
+  return [hello, snapshotRequest.encode({ frame: { $case: 'offer', value: offerToWire(offer) } }), ...chunks];
 }
 
 function changed(frames: readonly Buffer[], random: SeededRandom, change: (bytes: Buffer) => Buffer): readonly Buffer[] {

@@ -7,12 +7,12 @@ import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { deliverRequest, type FrameStream, peerMethods } from '../../../../src/rpc/codec/peer.js';
 import { type FramedMessage, raftToWire } from '../../../../src/rpc/codec/raft.js';
 import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
-import { GrpcServer, Handlers } from '../../../../src/rpc/server/server.js';
-import type { Service } from '../../../../src/rpc/server/service.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { Handlers, type Service } from '../../../../src/rpc/server/service.js';
 import type { LevelNotes } from '../../../../src/store/cluster-level.js';
 import type { StoreEvent } from '../../../../src/store/events.js';
 import type { PeerMember } from '../../../../src/store/peer/handshake.js';
-import type { Checkpoint } from '../../../../src/store/peer/inbound.js';
+import type { Checkpoint } from '../../../../src/store/peer/message-handler.js';
 import { PeerTransport } from '../../../../src/store/peer/transport.js';
 
 export const CLUSTER_ID = 'c'.repeat(32);
@@ -54,10 +54,10 @@ export const helloOf = (change: Partial<Hello> = {}): Hello => ({
   ...change,
 });
 
-export const helloFrame = (change: Partial<Hello> = {}): Buffer => deliverRequest.seal({ frame: { $case: 'hello', value: helloOf(change) } });
+export const helloFrame = (change: Partial<Hello> = {}): Buffer => deliverRequest.encode({ frame: { $case: 'hello', value: helloOf(change) } });
 
 export const messagesFrame = (...sent: readonly FramedMessage[]): Buffer =>
-  deliverRequest.seal({ frame: { $case: 'messages', value: { messages: sent.map(raftToWire) } } });
+  deliverRequest.encode({ frame: { $case: 'messages', value: { messages: sent.map(raftToWire) } } });
 
 /** Bytes that no two places of have the same neighbourhood. */
 export function bytesOf(count: number): Uint8Array {
@@ -134,7 +134,7 @@ export class Peer {
     this.knows(id, { peerAddress });
   }
 
-  told<Type extends StoreEvent['type']>(type: Type): readonly Extract<StoreEvent, { type: Type }>[] {
+  eventsOf<Type extends StoreEvent['type']>(type: Type): readonly Extract<StoreEvent, { type: Type }>[] {
     return this.events.filter((event): event is Extract<StoreEvent, { type: Type }> => event.type === type);
   }
 
@@ -161,7 +161,7 @@ export class Peer {
 }
 
 /** Everything that a test opened, closed after it. */
-export class PeerStage {
+export class PeerFixture {
   readonly #closers: (() => unknown)[] = [];
 
   peer(...args: ConstructorParameters<typeof Peer>): Peer {
@@ -175,22 +175,22 @@ export class PeerStage {
     return thing;
   }
 
-  /** Somebody who speaks the wire by hand. */
-  strangerTo(address: string, method: keyof typeof peerMethods = 'deliver') {
+  /** Opens a stream on which a test writes frames by hand. */
+  rawStreamTo(address: string, method: keyof typeof peerMethods = 'deliver') {
     const channel = this.opened(new GrpcChannel({ address, clock: systemClock }));
     const stream = channel.duplexStream<Buffer, Buffer>(peerMethods[method]);
     // Every stream ends with an error when its test is over.
     return stream.on('error', () => undefined);
   }
 
-  /** Two nodes that know each other, both lanes up. */
+  /** Two nodes that know each other, with both streams up. */
   async pair(): Promise<readonly [Peer, Peer]> {
     const [one, two] = [this.peer(1, [1, 2]), this.peer(2, [1, 2])];
     one.dials(2, await two.listen());
     two.dials(1, await one.listen());
     one.transport.start();
     two.transport.start();
-    await until(() => [one, two].every((each) => each.told('peerUp').length === 2));
+    await until(() => [one, two].every((each) => each.eventsOf('peerUp').length === 2));
     return [one, two];
   }
 

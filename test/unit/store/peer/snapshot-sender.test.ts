@@ -5,8 +5,9 @@ import type { MessageOf } from '../../../../src/raft/message.js';
 import { type Offer, offerToWire, snapshotRequest, snapshotResponse } from '../../../../src/rpc/codec/peer.js';
 import { Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
-import { Door } from '../../rpc/fixture.js';
-import { bytesOf, helloOf, type Peer, PeerStage, snapshotOf, until, uuidOf } from './fixture.js';
+import { expectIdle } from '../../idle.js';
+import { FaultyProxy } from '../../rpc/fixture.js';
+import { bytesOf, helloOf, type Peer, PeerFixture, snapshotOf, until, uuidOf } from './fixture.js';
 
 /** Five chunks, the last one short. */
 const DATA = bytesOf(4 * CHUNK_BYTES_MAX + 12_345);
@@ -23,23 +24,33 @@ const message = (data: Uint8Array = DATA, index = 90): MessageOf<'snapshot'> => 
 
 describe('snapshots between peers', function () {
   this.timeout(30_000);
-  const stage = new PeerStage();
-  afterEach(() => stage.close());
+  const fixture = new PeerFixture();
+  afterEach(() => fixture.close());
 
   /** Node 1, which dials node 2 through a door. */
   async function pair() {
-    const two = stage.peer(2, [1, 2]);
+    const two = fixture.peer(2, [1, 2]);
     const address = await two.listen();
-    const door = stage.opened(await Door.open({ swallowed: 0, target: address }));
+    const door = fixture.opened(await FaultyProxy.open({ swallowed: 0, target: address }));
     const one = sender(door.address);
     return { one, two, door, address };
   }
 
   function sender(address: string): Peer {
-    const one = stage.peer(1, [1, 2]);
+    const one = fixture.peer(1, [1, 2]);
     one.dials(2, address);
     one.transport.start();
     return one;
+  }
+
+  /** Expects that a failed transfer left nothing behind, and that the next one succeeds. */
+  async function expectRecovery(one: Peer, two: Peer): Promise<void> {
+    await expectIdle(one.transport, two.transport);
+    const goodTransfer = async (): Promise<void> => {
+      one.transport.send(message());
+      await until(() => one.snapshotsSent.at(-1)?.[1] === true);
+    };
+    await expectIdle(goodTransfer, one.transport, two.transport);
   }
 
   function expectWhole(two: Peer, sent = message()): void {
@@ -57,8 +68,8 @@ describe('snapshots between peers', function () {
     await until(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, true]]);
     expectWhole(two);
-    expect(two.told('snapshotReceived')).to.deep.equal([{ type: 'snapshotReceived', peerId: 1, index: 90, totalBytes: DATA.length }]);
-    expect(one.told('snapshotSent').map(({ attemptCount }) => attemptCount)).to.deep.equal([1]);
+    expect(two.eventsOf('snapshotReceived')).to.deep.equal([{ type: 'snapshotReceived', peerId: 1, index: 90, totalBytes: DATA.length }]);
+    expect(one.eventsOf('snapshotSent').map(({ attemptCount }) => attemptCount)).to.deep.equal([1]);
   });
 
   it('arrive when they are empty', async () => {
@@ -89,12 +100,12 @@ describe('snapshots between peers', function () {
       expect(one.snapshotsSent).to.deep.equal([[2, true]]);
       expectWhole(two);
       expect(chunksAgain, 'no chunk that was taken is sent again').to.be.at.most(chunksAfter(frame));
-      expect(one.told('snapshotSent')[0]?.attemptCount).to.equal(2);
+      expect(one.eventsOf('snapshotSent')[0]?.attemptCount).to.equal(2);
     });
 
     it(`begin again with a receiver that died at frame ${frame}`, async () => {
       const { one, two, door } = await pair();
-      const again = stage.peer(2, [1, 2]);
+      const again = fixture.peer(2, [1, 2]);
       const address = await again.listen();
       two.onSnapshotFrame = (count) => {
         if (count !== frame) return;
@@ -136,7 +147,7 @@ describe('snapshots between peers', function () {
   it('give way to a newer one', async () => {
     const { one, two, door } = await pair();
     two.onSnapshotFrame = (count) => {
-      if (count === 4 && one.told('snapshotSending').length === 1) one.transport.send(message(DATA.slice(0, 700_000), 95));
+      if (count === 4 && one.eventsOf('snapshotSending').length === 1) one.transport.send(message(DATA.slice(0, 700_000), 95));
     };
     one.transport.send(message());
     await until(() => one.snapshotsSent.length > 0);
@@ -152,8 +163,10 @@ describe('snapshots between peers', function () {
     one.transport.send(message());
     await until(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, false]]);
-    expect(one.told('snapshotFailed')[0]?.why).to.contain('a wiped or replaced directory');
+    expect(one.eventsOf('snapshotFailed')[0]?.why).to.contain('a wiped or replaced directory');
     expect(two.received).to.deep.equal([]);
+    two.knows(1, { nodeUuid: uuidOf(1) });
+    await expectRecovery(one, two);
   });
 
   it('fail after a limited number of attempts when nobody is there', async () => {
@@ -161,7 +174,11 @@ describe('snapshots between peers', function () {
     one.transport.send(message());
     await until(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[2, false]]);
-    expect(one.told('snapshotFailed')[0]?.attemptCount).to.equal(20);
+    expect(one.eventsOf('snapshotFailed')[0]?.attemptCount).to.equal(20);
+    const two = fixture.peer(2, [1, 2]);
+    one.dials(2, await two.listen());
+    one.transport.refresh();
+    await expectRecovery(one, two);
   });
 
   it('fail for a node that nobody knows', async () => {
@@ -169,10 +186,13 @@ describe('snapshots between peers', function () {
     one.transport.send({ ...message(), to: 9 });
     await until(() => one.snapshotsSent.length === 1);
     expect(one.snapshotsSent).to.deep.equal([[9, false]]);
+    await expectIdle(one.transport);
   });
 
   it('whose sender is removed while they are under way are cut off and forgotten', async () => {
     const { one, two } = await pair();
+    two.dials(1, await one.listen());
+    two.transport.start();
     two.onSnapshotFrame = (count) => {
       if (count !== 4) return;
       two.members = [{ id: 2, peerAddress: '', nodeUuid: undefined }];
@@ -182,9 +202,10 @@ describe('snapshots between peers', function () {
     one.transport.send(message());
     await until(() => one.removedBy.length > 0);
     expect(two.received).to.deep.equal([]);
+    await expectIdle(one.transport, two.transport);
   });
 
-  describe('from somebody who speaks the wire by hand', () => {
+  describe('from a raw stream', () => {
     const offer: Offer = {
       term: 7,
       at: { index: 90, term: 4 },
@@ -193,11 +214,11 @@ describe('snapshots between peers', function () {
       sha256: createHash('sha256').update(DATA).digest(),
       transferId: 'a'.repeat(32),
     };
-    const helloFrame = snapshotRequest.seal({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
+    const helloFrame = snapshotRequest.encode({ frame: { $case: 'hello', value: helloOf({ lane: Lane.LANE_SNAPSHOT }) } });
     const offerFrame = (change: Partial<Offer> = {}): Buffer =>
-      snapshotRequest.seal({ frame: { $case: 'offer', value: offerToWire({ ...offer, ...change }) } });
+      snapshotRequest.encode({ frame: { $case: 'offer', value: offerToWire({ ...offer, ...change }) } });
     const chunkFrame = (at: number, data = Buffer.from(DATA.subarray(at * CHUNK_BYTES_MAX, (at + 1) * CHUNK_BYTES_MAX))): Buffer =>
-      snapshotRequest.seal({ frame: { $case: 'chunk', value: { offsetBytes: BigInt(at * CHUNK_BYTES_MAX), data } } });
+      snapshotRequest.encode({ frame: { $case: 'chunk', value: { offsetBytes: BigInt(at * CHUNK_BYTES_MAX), data } } });
     const flipped = (bytes: Buffer, at: number) => {
       const copy = Buffer.from(bytes);
       copy[at] = (copy[at] ?? 0) ^ 4;
@@ -225,24 +246,25 @@ describe('snapshots between peers', function () {
     ];
     for (const [name, frames, why] of rows) {
       it(`refuses ${name}, counts it, and forgets what had come`, async () => {
-        const two = stage.peer(2, [1, 2]);
+        const two = fixture.peer(2, [1, 2]);
         const address = await two.listen();
-        const stream = stage.strangerTo(address, 'installSnapshot');
+        const stream = fixture.rawStreamTo(address, 'installSnapshot');
         stream.on('data', () => undefined);
         for (const frame of frames) stream.write(frame);
         const [error] = (await once(stream, 'error')) as [Error];
         expect(error.message).to.contain(why);
         expect(two.received).to.deep.equal([]);
-        expect(two.told('snapshotRefused').map((event) => [event.peerId, event.count, event.why.includes(why)])).to.deep.equal([[1, 1, true]]);
+        expect(two.eventsOf('snapshotRefused').map((event) => [event.peerId, event.count, event.why.includes(why)])).to.deep.equal([[1, 1, true]]);
         expect(two.transport.counts.snapshotsRefused).to.equal(1);
+        await expectIdle(two.transport);
         expect(await receivedBytesOf(address), 'it begins anew').to.equal(0n);
       });
     }
 
     it('is not handed to Raft twice when its last answer was lost', async () => {
-      const two = stage.peer(2, [1, 2]);
+      const two = fixture.peer(2, [1, 2]);
       const address = await two.listen();
-      const first = stage.strangerTo(address, 'installSnapshot');
+      const first = fixture.rawStreamTo(address, 'installSnapshot');
       first.on('data', () => undefined);
       for (const frame of [helloFrame, offerFrame(), ...chunks(5)]) first.write(frame);
       await until(() => two.received.length === 1);
@@ -251,15 +273,15 @@ describe('snapshots between peers', function () {
     });
 
     it('cannot make another forget its snapshot without being that node', async () => {
-      const two = stage.peer(2, [1, 2]);
+      const two = fixture.peer(2, [1, 2]);
       const address = await two.listen();
-      const first = stage.strangerTo(address, 'installSnapshot');
+      const first = fixture.rawStreamTo(address, 'installSnapshot');
       first.on('data', () => undefined);
       for (const frame of [helloFrame, offerFrame(), ...chunks(2)]) first.write(frame);
       await until(() => two.transport.uuidOf(1) !== undefined);
-      const liar = stage.strangerTo(address, 'installSnapshot');
+      const liar = fixture.rawStreamTo(address, 'installSnapshot');
       const lie = helloOf({ lane: Lane.LANE_SNAPSHOT, nodeUuid: 'e'.repeat(32) });
-      liar.write(snapshotRequest.seal({ frame: { $case: 'hello', value: lie } }));
+      liar.write(snapshotRequest.encode({ frame: { $case: 'hello', value: lie } }));
       await once(liar, 'error');
       for (const frame of chunks(5).slice(2)) first.write(frame);
       await until(() => two.received.length === 1);
@@ -267,12 +289,12 @@ describe('snapshots between peers', function () {
 
     /** What the answer to an offer of the same snapshot says. */
     async function receivedBytesOf(address: string): Promise<bigint | undefined> {
-      const stream = stage.strangerTo(address, 'installSnapshot');
+      const stream = fixture.rawStreamTo(address, 'installSnapshot');
       stream.write(helloFrame);
       await once(stream, 'data');
       stream.write(offerFrame());
       const [bytes] = (await once(stream, 'data')) as [Buffer];
-      const { answer } = snapshotResponse.open(bytes);
+      const { answer } = snapshotResponse.verifyAndDecode(bytes);
       return answer?.$case === 'progress' ? answer.value.receivedBytes : undefined;
     }
   });

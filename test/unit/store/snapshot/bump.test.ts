@@ -2,14 +2,14 @@ import { expect } from 'chai';
 import { Preallocator } from '../../../../src/alloc/counters/preallocator.js';
 import type { Seq } from '../../../../src/model/ids.js';
 import { RAISE_AHEAD_MAX } from '../../../../src/model/window.js';
-import { generationAfter, type Past, recoveryBump, safeBump } from '../../../../src/store/snapshot/restart-state.js';
+import { generationAfter, type BumpInput, recoveryBump, safeBump } from '../../../../src/store/snapshot/restart-state.js';
 
 const HOUR_MS = 3_600_000;
 const FOUNDED_S = 1_700_000_000;
 const TAKEN_AT_MS = FOUNDED_S * 1000 + 100 * HOUR_MS;
 
 describe('the bump of a restore', () => {
-  const past: Past = {
+  const past: BumpInput = {
     raiseBy: 10_000n,
     maxSeq: 360_000n,
     generation: FOUNDED_S,

@@ -5,7 +5,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { systemRandom } from '../../../../src/base/random.js';
 import { UnknownLevelError } from '../../../../src/model/cluster-level.js';
 import { countsOf, readSnapshotFile, SnapshotWriter, stateOf } from '../../../../src/store/snapshot/file.js';
-import { SnapshotDamageError } from '../../../../src/store/storage/errors.js';
+import { SnapshotCorruptionError } from '../../../../src/store/storage/errors.js';
 import { dump } from '../fixture.js';
 import { TestFolder } from '../storage/disk.js';
 import { titleOf, usedCluster, writeSnapshot } from './fixture.js';
@@ -107,7 +107,7 @@ describe('a snapshot file', () => {
     for (const change of rows) {
       await writeSnapshot(file, store, change);
       const found = await readSnapshotFile(file);
-      expect(() => stateOf(found, file), JSON.stringify(change)).to.throw(SnapshotDamageError, 'its header says');
+      expect(() => stateOf(found, file), JSON.stringify(change)).to.throw(SnapshotCorruptionError, 'its header says');
     }
   });
 
@@ -118,7 +118,7 @@ describe('a snapshot file', () => {
       (cause: unknown) => cause,
     );
     // A beginning that is not ours makes it another file.
-    expect(error instanceof SnapshotDamageError || SeqError.is(error, 'INVALID_ARGUMENT'), what).to.equal(true);
+    expect(error instanceof SnapshotCorruptionError || SeqError.is(error, 'INVALID_ARGUMENT'), what).to.equal(true);
   }
 });
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { systemRandom } from '../../../../src/base/random.js';
 import { SnapshotWriter } from '../../../../src/store/snapshot/file.js';
-import type { SnapshotHeader, SnapshotTitle } from '../../../../src/store/snapshot/metadata.js';
+import type { SnapshotHeader, SnapshotMetadata } from '../../../../src/store/snapshot/metadata.js';
 import { CLUSTER_ID, raiseOf, run, TestReplica } from '../fixture.js';
 
 export const TAKEN_AT_MS = 1_760_000_000_000;
@@ -15,7 +15,7 @@ export function usedCluster(): TestReplica {
   return store;
 }
 
-export function titleOf(store: TestReplica, change: Partial<SnapshotTitle> = {}): SnapshotTitle & { readonly data: Uint8Array } {
+export function titleOf(store: TestReplica, change: Partial<SnapshotMetadata> = {}): SnapshotMetadata & { readonly data: Uint8Array } {
   const data = store.replica.snapshot();
   return {
     clusterId: CLUSTER_ID,
@@ -34,7 +34,7 @@ export function titleOf(store: TestReplica, change: Partial<SnapshotTitle> = {})
 }
 
 /** Writes the state of `store` as a snapshot file, in chunks of 100 bytes. */
-export async function writeSnapshot(path: string, store: TestReplica, change: Partial<SnapshotTitle> = {}): Promise<SnapshotHeader['index']> {
+export async function writeSnapshot(path: string, store: TestReplica, change: Partial<SnapshotMetadata> = {}): Promise<SnapshotHeader['index']> {
   const { data, ...title } = titleOf(store, change);
   const writer = await SnapshotWriter.begin(path, title, { writtenBy: 'test', random: systemRandom });
   for (let at = 0; at < data.length; at += 100) await writer.add(data.subarray(at, at + 100));

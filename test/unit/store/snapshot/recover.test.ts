@@ -3,8 +3,8 @@ import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { reidentify } from '../../../../src/store/snapshot/recover.js';
 import { findIdentity, type Identity, openDataDir, writeQuarantine } from '../../../../src/store/storage/data-dir.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
-import { LevelStorage, type Opened } from '../../../../src/store/storage/raft-storage.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
+import { DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { BEGIN, contentOf, copyTo, errorOf, fail, NODE, NOTHING, openAt, TestFolder } from '../storage/disk.js';
@@ -62,16 +62,16 @@ describe('a data directory becomes another node', () => {
     await copyTo(path, folder.in('damaged'));
     await writeFile(folder.in('damaged', 'marker'), 'no mark');
     const before = await readFile(folder.in('damaged', 'identity.json'), 'utf8');
-    expect(await errorOf(reidentify(folder.in('damaged'), NEXT, grow))).to.be.instanceOf(DamageError);
+    expect(await errorOf(reidentify(folder.in('damaged'), NEXT, grow))).to.be.instanceOf(CorruptionError);
     expect(await readFile(folder.in('damaged', 'identity.json'), 'utf8')).to.equal(before);
     writeQuarantine(path, { reason: 'it differs', sinceUnixMs: 1 });
     expect(String(await errorOf(reidentify(path, NEXT, grow)))).to.contain('quarantined: it differs');
   });
 
-  async function openNext(): Promise<Opened> {
+  async function openNext(): Promise<OpenedStorage> {
     const dataDir = await openDataDir(path, { clusterId: NODE.clusterId, nodeId: undefined, random: new SeededRandom(3) });
     expect(dataDir.identity).to.deep.equal(NEXT);
-    return LevelStorage.open(dataDir, BEGIN, fail);
+    return DiskStorage.open(dataDir, BEGIN, fail);
   }
 
   async function expectHalf(): Promise<void> {
@@ -81,6 +81,6 @@ describe('a data directory becomes another node', () => {
   }
 });
 
-async function grow({ storage }: Opened): Promise<void> {
+async function grow({ storage }: OpenedStorage): Promise<void> {
   await storage.write({ ...NOTHING, entries: entriesOf([2], storage.lastIndex + 1) });
 }

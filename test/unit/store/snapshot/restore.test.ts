@@ -5,7 +5,7 @@ import { checkMembers } from '../../../../src/store/bootstrap.js';
 import { type RestoreOptions, restoreStores } from '../../../../src/store/snapshot/restore.js';
 import { Replica } from '../../../../src/store/state/replica.js';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { LevelStorage } from '../../../../src/store/storage/raft-storage.js';
+import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { GENERATION } from '../fixture.js';
 import { errorOf, fail, TestFolder } from '../storage/disk.js';
@@ -31,7 +31,7 @@ describe('restoreStores', () => {
     for (const [at, path] of report.dataDirs.entries()) {
       const dataDir = await openDataDir(path, { clusterId: CLUSTER, nodeId: at + 1, random: new SeededRandom(9) });
       expect(await dataDir.isNew(), 'nothing is founded over it').to.equal(false);
-      const opened = await LevelStorage.open(dataDir, { type: 'joining' }, fail);
+      const opened = await DiskStorage.open(dataDir, { type: 'joining' }, fail);
       await opened.storage.close();
       const { state, hash } = new Replica(opened.state, () => undefined);
       hashes.add(hash);

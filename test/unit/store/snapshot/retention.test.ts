@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { backupName, backupsIn, judge, newestGood, nextBackupPath, prune } from '../../../../src/store/snapshot/retention.js';
+import { backupName, backupsIn, verifyBackup, newestGood, nextBackupPath, prune } from '../../../../src/store/snapshot/retention.js';
 import { TestFolder } from '../storage/disk.js';
 import { TAKEN_AT_MS, usedCluster, writeSnapshot } from './fixture.js';
 
@@ -52,7 +52,7 @@ describe('a folder of backups', () => {
     spoil(paths[0]!);
     expect(await prune(folder.path, 1)).to.deep.equal([]);
     expect(await newestGood(folder.path)).to.equal(undefined);
-    expect(await judge(paths[0]!)).to.deep.include({ state: 'bad' });
+    expect(await verifyBackup(paths[0]!)).to.deep.include({ state: 'bad' });
   });
 
   it('never removes the backup just made, when a clock was ahead while those before it were', async () => {

@@ -3,7 +3,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import type { SaveSnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../../../../src/store/events.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
-import { titleFromWire } from '../../../../src/store/snapshot/metadata.js';
+import { metadataFromWire } from '../../../../src/store/snapshot/metadata.js';
 import { type CopiedNode, SnapshotSource, STALL_MAX_MS } from '../../../../src/store/snapshot/source.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { CLUSTER_ID } from '../fixture.js';
@@ -35,7 +35,7 @@ describe('SnapshotSource', () => {
   it('sends what it is, then its bytes, and ends', async () => {
     const reader = await begin();
     const [title, ...rest] = reader.got;
-    expect(title?.part?.$case === 'title' && titleFromWire(title.part.value)).to.deep.include({
+    expect(title?.part?.$case === 'title' && metadataFromWire(title.part.value)).to.deep.include({
       clusterId: CLUSTER_ID,
       index: 9,
       term: 3,

@@ -34,40 +34,40 @@ describe('divergence', () => {
     [100, 'mine'],
     [200, 'later'],
   ]);
-  const verdictOf = (divergence: Divergence, voters = [1, 2, 3]) => divergence.verdict(voters, (index) => own.get(index));
+  const verdictOf = (divergence: Divergence, voters = [1, 2, 3]) => divergence.check(voters, (index) => own.get(index));
 
   it('agrees while nobody spoke, or all say the same, or of places where this node was not', () => {
     const divergence = new Divergence();
     expect(verdictOf(divergence).type).to.equal('agrees');
-    divergence.note(2, at(100, 'mine'));
-    divergence.note(3, at(900, 'other'));
+    divergence.record(2, at(100, 'mine'));
+    divergence.record(3, at(900, 'other'));
     expect(verdictOf(divergence).type).to.equal('agrees');
   });
 
   it('differs when one other holds another state: it may be that one', () => {
     const divergence = new Divergence();
-    divergence.note(2, at(100, 'other'));
-    divergence.note(3, at(100, 'third'));
+    divergence.record(2, at(100, 'other'));
+    divergence.record(3, at(100, 'third'));
     expect(verdictOf(divergence)).to.include({ type: 'differs', index: 100 });
   });
 
   it('is alone when a majority of the voters holds one other state at one place', () => {
     const divergence = new Divergence();
-    divergence.note(2, at(100, 'theirs'));
-    divergence.note(3, at(100, 'theirs'));
+    divergence.record(2, at(100, 'theirs'));
+    divergence.record(3, at(100, 'theirs'));
     expect(verdictOf(divergence)).to.deep.equal({ type: 'alone', index: 100 });
     expect(verdictOf(divergence, [1, 2, 3, 4, 5]).type, 'two of five are no majority').to.equal('differs');
   });
 
   it('is not alone in a group of two: nobody can say who is wrong', () => {
     const divergence = new Divergence();
-    divergence.note(2, at(100, 'theirs'));
+    divergence.record(2, at(100, 'theirs'));
     expect(verdictOf(divergence, [1, 2]).type).to.equal('differs');
   });
 
   it('forgets who is no voter any more', () => {
     const divergence = new Divergence();
-    for (const id of [2, 3]) divergence.note(id, at(100, 'theirs'));
+    for (const id of [2, 3]) divergence.record(id, at(100, 'theirs'));
     expect(verdictOf(divergence, [1, 2]).type).to.equal('differs');
     expect(verdictOf(divergence, [1, 2, 3]).type, 'node 3 is asked anew').to.equal('differs');
   });

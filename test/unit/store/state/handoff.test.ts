@@ -43,7 +43,7 @@ describe('state machine: hand-off', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.release(A, releaseOf(0, 1, 37n, 1, DIGEST));
-    expect(store.state.holdings()[0]).to.include({ holder: undefined, heir: A.allocId, sectionCount: 1 });
+    expect(store.state.ownedRanges()[0]).to.include({ ownerIncarnation: undefined, counterHolder: A.allocId, sectionCount: 1 });
     store.assign(B, 0);
     expect(handoffIn(store)).to.include({ epoch: 1, digest: DIGEST });
   });
@@ -95,7 +95,7 @@ describe('state machine: hand-off', () => {
   });
 });
 
-describe('state machine: runs that ended', () => {
+describe('state machine: incarnations that ended', () => {
   it('refuses everything of a run that was reported dead, also its own register', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);

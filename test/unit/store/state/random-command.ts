@@ -1,5 +1,5 @@
 import { parseIncarnation, type SectionId, type Seq, toEpoch } from '../../../../src/model/ids.js';
-import type { AssignedRun, Caller, Command } from '../../../../src/store/state/command.js';
+import type { AssignedRange, Caller, Command } from '../../../../src/store/state/command.js';
 import type { Section, StoreState } from '../../../../src/store/state/state.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { INIT, MOTIVE, run } from '../fixture.js';
@@ -80,7 +80,7 @@ export function randomCommand(seed: number, state: StoreState, term: number): Co
 }
 
 function decision(random: SeededRandom, state: StoreState, term: number) {
-  const runs = Array.from({ length: 1 + random.below(3) }, (): AssignedRun => {
+  const runs = Array.from({ length: 1 + random.below(3) }, (): AssignedRange => {
     const alloc = state.allocs.length === 0 ? undefined : random.pick(state.allocs);
     const to = alloc === undefined || random.chance(0.05) ? run('a1', 9) : { allocId: alloc.id, incarnation: alloc.incarnation };
     const firstSection = random.below(state.sections.length) as SectionId;

@@ -3,7 +3,7 @@ import { UnknownLevelError } from '../../../../src/model/cluster-level.js';
 import { toSectionId } from '../../../../src/model/ids.js';
 import { LevelRecord, SectionBlock, SectionRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../fixture.js';
 
 const A = run('a1');
@@ -43,7 +43,7 @@ describe('records of the state', () => {
     [
       'a section that never had an owner has numbers',
       (records) => records.set('block/000000', block({ epoch: 0n, maxSeq: 100n })),
-      'never had an owner',
+      'a section in epoch 0 has',
     ],
     ['an AllocSvr has no proper name', (records) => records.set('alloc/a1', new Uint8Array()), 'cannot be read'],
   ];
@@ -51,7 +51,7 @@ describe('records of the state', () => {
     it(`are not believed when ${name}`, () => {
       const records = recordsOf(rich());
       damage(records);
-      expect(() => stateFrom(records)).to.throw(DamageError, why);
+      expect(() => stateFrom(records)).to.throw(CorruptionError, why);
     });
   }
 
@@ -61,7 +61,7 @@ describe('records of the state', () => {
   });
 
   it('have no codec for a key of an unknown kind', () => {
-    expect(() => recordOf(rich().state, 'later/1')).to.throw(DamageError);
+    expect(() => recordOf(rich().state, 'later/1')).to.throw(CorruptionError);
   });
 });
 

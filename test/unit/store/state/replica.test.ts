@@ -3,7 +3,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { encodeCommand } from '../../../../src/store/state/command-codec.js';
 import { confChangeOf } from '../../../../src/store/state/membership-change.js';
 import { type AppliedEntry, Replica } from '../../../../src/store/state/replica.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { dump, INIT, MOTIVE, raiseOf, releaseOf, run, TestReplica } from '../fixture.js';
 
 const A = run('a1');
@@ -100,7 +100,7 @@ describe('replica', () => {
   it('does not believe records without their hash, nor a broken record', () => {
     const store = TestReplica.with(A);
     store.disk.delete('hash');
-    expect(() => store.restart()).to.throw(DamageError, 'lost its hash');
+    expect(() => store.restart()).to.throw(CorruptionError, 'lost its hash');
   });
 
   describe('a snapshot', () => {

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SEQ_MAX, toEpoch, toSeq } from '../../../../src/model/ids.js';
-import { collectRuns } from '../../../../src/model/window.js';
+import { collectRanges } from '../../../../src/model/window.js';
 import { SectionBlock } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { encodeBlock } from '../../../../src/store/state/records.js';
 import type { Section } from '../../../../src/store/state/state.js';
@@ -19,7 +19,7 @@ function randomSection(random: SeededRandom): Section {
 
 function plain(sections: readonly Section[]): Uint8Array {
   const same = (one: number, other: number): boolean => show(sections[one]!) === show(sections[other]!);
-  const runs = collectRuns({
+  const runs = collectRanges({
     count: sections.length,
     isAlike: same,
     make: (first, sectionCount) => {

@@ -18,7 +18,7 @@ function restarted(store: TestReplica): TestReplica {
   return store;
 }
 
-describe('state machine: the level', () => {
+describe('state machine: the cluster level', () => {
   it('begins where the founders are, and at 0 there is no record of it', () => {
     const store = new TestReplica();
     store.run({ ...INIT, level: 0 });
@@ -126,7 +126,7 @@ describe('state machine: pins', () => {
     expect([pinned(store), store.section(4).owner]).to.deep.equal([[3, 4], B]);
     store.release(B, releaseOf(4, 2, 60n));
     expect([pinned(restarted(store)), store.section(4).owner]).to.deep.equal([[3, 4], undefined]);
-    expect(store.state.holdings().filter(({ isPinned }) => isPinned)).to.have.length(2);
+    expect(store.state.ownedRanges().filter(({ isPinned }) => isPinned)).to.have.length(2);
     pin(store, 0, 10, false);
     expect(pinned(restarted(store))).to.deep.equal([]);
   });

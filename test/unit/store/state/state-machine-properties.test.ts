@@ -109,8 +109,9 @@ function checkStep(
     expect(after.base >= was.base, 'base never goes back').to.equal(true);
     if (after.handoff !== undefined)
       expect(after.handoff.epoch, 'what an epoch left behind is for the next one alone').to.equal(after.epoch - (after.owner === undefined ? 0 : 1));
-    if (after.owner !== was.owner) expect(command.type, 'only assign and release change an owner').to.match(/^(assign|release)$/);
-    if (after.epoch !== was.epoch || after.owner !== was.owner) {
+    const hasNewOwner = after.owner?.allocId !== was.owner?.allocId || after.owner?.incarnation !== was.owner?.incarnation;
+    if (hasNewOwner) expect(command.type, 'only assign and release change an owner').to.match(/^(assign|release)$/);
+    if (after.epoch !== was.epoch || hasNewOwner) {
       expect(version.value, 'a change that clients see has a version').to.be.greaterThan(before.cluster!.version.value);
     }
     expect(result.type).to.not.equal('refused');

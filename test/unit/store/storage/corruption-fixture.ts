@@ -5,7 +5,7 @@ import { basename, dirname, join, relative } from 'node:path';
 import { expect } from 'chai';
 import type { StorageBatch } from '../../../../src/raft/driver/ports.js';
 import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
-import type { LevelStorage } from '../../../../src/store/storage/raft-storage.js';
+import type { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { bytesOf, entriesOf } from '../../raft/memory-storage.js';
 import { dataFilesIn, NOTHING, openAt, put, type WholeContent, wholeContentOf } from './disk.js';
 import { Opener } from './opener.js';
@@ -21,7 +21,7 @@ export interface Tally {
 }
 
 /** Files that are not as they were: other bytes, or gone. Paths as in `image`. */
-export interface Damage {
+export interface Corruption {
   readonly what: string;
   readonly files: ReadonlyMap<string, Uint8Array | undefined>;
 }
@@ -32,7 +32,7 @@ type Image = ReadonlyMap<string, Buffer>;
 const LANES = 2;
 
 /** A good data directory, and copies of it that are damaged and opened, one damage after the other. */
-export class DamageStage {
+export class CorruptionFixture {
   /** All files of the good one, by their path in it. */
   readonly image: Image;
   /** The good one as it was earlier in its life, oldest first. */
@@ -53,13 +53,13 @@ export class DamageStage {
     this.earlier = earlier;
   }
 
-  static async make(): Promise<DamageStage> {
+  static async make(): Promise<CorruptionFixture> {
     // Thousands of openings: nothing here rests on what a disk does with a power cut, and one in memory is much faster.
     const folder = await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'seqsvr-damage-'));
     const good = join(folder, 'good');
     const earlier: Image[] = [];
     const history = await fill(good, async () => void earlier.push(await imageOf(good)));
-    return new DamageStage({ folder, history, image: await imageOf(good), earlier });
+    return new CorruptionFixture({ folder, history, image: await imageOf(good), earlier });
   }
 
   async remove(): Promise<void> {
@@ -75,7 +75,7 @@ export class DamageStage {
     return Buffer.from(this.image.get(name)!);
   }
 
-  async sweep(damages: readonly Damage[]): Promise<Tally> {
+  async sweep(damages: readonly Corruption[]): Promise<Tally> {
     const tally: Tally = { detected: 0, crashed: 0, harmless: 0, silent: [] };
     const left = [...damages].reverse();
     const run = async (opener: Opener, lane: number): Promise<void> => {
@@ -86,7 +86,7 @@ export class DamageStage {
     return tally;
   }
 
-  async #try({ what, files }: Damage, tally: Tally, { opener, path }: { readonly opener: Opener; readonly path: string }): Promise<void> {
+  async #try({ what, files }: Corruption, tally: Tally, { opener, path }: { readonly opener: Opener; readonly path: string }): Promise<void> {
     restore(path, new Map([...this.image, ...files]));
     const found = await opener.open(path);
     if (found === undefined) tally.crashed += 1;
@@ -109,8 +109,8 @@ export function tell({ detected, crashed, harmless, silent }: Tally, what: strin
   if (!isRedundant) expect(detected + crashed, 'a sweep that hits nothing shows nothing').to.be.greaterThan(0);
 }
 
-export function flipOf(stage: DamageStage, name: string, bit: number): Damage {
-  const bytes = stage.bytesOf(name);
+export function flipOf(fixture: CorruptionFixture, name: string, bit: number): Corruption {
+  const bytes = fixture.bytesOf(name);
   bytes[bit >> 3]! ^= 1 << (bit & 7);
   return { what: `bit ${bit & 7} of byte ${bit >> 3} of ${basename(name)}`, files: new Map([[name, bytes]]) };
 }
@@ -177,7 +177,7 @@ function membersIn(turn: number) {
   return { ...EMPTY_CONF_STATE, voters: [1, 2, 3 + Math.floor(turn / 6)] };
 }
 
-async function install(storage: LevelStorage, turn: number, state: Map<string, string>): Promise<void> {
+async function install(storage: DiskStorage, turn: number, state: Map<string, string>): Promise<void> {
   state.clear();
   state.set('block/0', 'of the snapshot');
   const hardState = hardStateOf(turn);
@@ -190,7 +190,7 @@ async function install(storage: LevelStorage, turn: number, state: Map<string, s
   });
 }
 
-function batchOf(storage: LevelStorage, turn: number, state: Map<string, string>): StorageBatch {
+function batchOf(storage: DiskStorage, turn: number, state: Map<string, string>): StorageBatch {
   const value = `${'v'.repeat(150)}${turn}`;
   const writes = [put(`block/${turn % 7}`, value), ...(turn % 9 === 8 ? [{ key: `block/${turn % 3}`, value: undefined }] : [])];
   state.set(`block/${turn % 7}`, value);

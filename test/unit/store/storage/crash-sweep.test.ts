@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { type Begin, LevelStorage, type Opened } from '../../../../src/store/storage/raft-storage.js';
+import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { errorOf, fail, NODE, NOTHING } from './disk.js';
 import { FailingDisk, type Failure } from './failing-disk.js';
@@ -12,7 +12,7 @@ import { type Call, contentIn, isSame, randomCalls } from './random-batches.js';
 
 /** Writes and syncs that fail, one in each run. */
 const PLACES = 200;
-const BEGIN: Begin = { type: 'founding', voters: [3, 1, 2] };
+const BEGIN: InitMode = { type: 'founding', voters: [3, 1, 2] };
 /** Then it is closed and opened again. */
 const { calls, contents } = randomCalls(new SeededRandom(21), 160);
 const REOPEN_AT = 30;
@@ -82,10 +82,10 @@ async function live(folder: string, how: { readonly failAt: number; readonly fai
   await rm(path, { recursive: true, force: true });
   const told: unknown[] = [];
   const disk = await FailingDisk.start({ ...how, spare: join(folder, 'spare') });
-  const open = async (): Promise<Opened> => LevelStorage.open(await openDataDir(path, NODE), BEGIN, (error) => told.push(error));
+  const open = async (): Promise<OpenedStorage> => DiskStorage.open(await openDataDir(path, NODE), BEGIN, (error) => told.push(error));
   let done = 0;
   let hasEnded = false;
-  let opened: Opened | undefined;
+  let opened: OpenedStorage | undefined;
   try {
     opened = await open();
     for (const call of calls) {
@@ -111,13 +111,13 @@ async function live(folder: string, how: { readonly failAt: number; readonly fai
   return { disk, done, hasEnded };
 }
 
-function carryOut({ storage }: Opened, call: Call): Promise<void> {
+function carryOut({ storage }: OpenedStorage, call: Call): Promise<void> {
   return call.type === 'write' ? storage.write(call.batch) : storage.install(call.batch);
 }
 
 /** What the next process finds; it can go on. */
 async function found(path: string) {
-  const opened = await LevelStorage.open(await openDataDir(path, NODE), BEGIN, fail);
+  const opened = await DiskStorage.open(await openDataDir(path, NODE), BEGIN, fail);
   const { storage, hardState, appliedIndex, confState, state } = opened;
   const { firstIndex, lastIndex } = storage;
   const content = contentIn({

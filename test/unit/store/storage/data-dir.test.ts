@@ -3,9 +3,9 @@ import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
 import { type ErrorCode, SeqError } from '../../../../src/base/errors.js';
 import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
-import { type DataDir, isLivedIn, openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
-import { LevelStorage } from '../../../../src/store/storage/raft-storage.js';
+import { type DataDir, wasUsed, openDataDir } from '../../../../src/store/storage/data-dir.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
+import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { BEGIN, contentOf, copyTo, dataFilesIn, NODE, NOTHING, openAt, put, rewrite, TestFolder } from './disk.js';
@@ -83,13 +83,13 @@ describe('data directory', function () {
   });
 
   it('is one that a node has lived in as soon as it has an identity, and also when its data were put aside', async () => {
-    expect(await isLivedIn(path)).to.equal(false);
+    expect(await wasUsed(path)).to.equal(false);
     await mkdir(`${path}/lost+found`, { recursive: true });
-    expect(await isLivedIn(path)).to.equal(false);
+    expect(await wasUsed(path)).to.equal(false);
     await openDataDir(path, NODE);
-    expect(await isLivedIn(path)).to.equal(true);
+    expect(await wasUsed(path)).to.equal(true);
     await mkdir(folder.in('aside', 'damaged-1750000000-0123abcd'), { recursive: true });
-    expect(await isLivedIn(folder.in('aside'))).to.equal(true);
+    expect(await wasUsed(folder.in('aside'))).to.equal(true);
   });
 
   it('refuses a directory that holds something else, and touches nothing in it', async () => {
@@ -135,7 +135,7 @@ describe('data directory', function () {
       if (left === 'database') await writeFile(`${await madeIn(path, 'db')}/CURRENT`, 'MANIFEST-0000');
       const paused = await openDataDir(path, NODE);
       await startVoteAndEnd(path);
-      const opened = await LevelStorage.open(paused, BEGIN, fail);
+      const opened = await DiskStorage.open(paused, BEGIN, fail);
       expect(contentOf(opened), left).to.deep.equal(WRITTEN);
       await opened.storage.close();
     }
@@ -144,7 +144,7 @@ describe('data directory', function () {
   it('opens what another start wrote, however late this one was paused', async () => {
     await openDataDir(path, NODE);
     const paused = await openDataDir(path, NODE);
-    const opened = await LevelStorage.open(
+    const opened = await DiskStorage.open(
       pausedAt(paused, { ask: 1, when: 'after' }, () => startVoteAndEnd(path)),
       BEGIN,
       fail,
@@ -159,7 +159,7 @@ describe('data directory', function () {
     await startVoteAndEnd(path);
     const names = await readdir(`${path}/db`);
     await writeFile(`${path}/db/CURRENT`, 'MANIFEST-0000');
-    expect(await errorOf(LevelStorage.open(paused, BEGIN, fail))).to.be.instanceOf(DamageError);
+    expect(await errorOf(DiskStorage.open(paused, BEGIN, fail))).to.be.instanceOf(CorruptionError);
     expect(await readdir(`${path}/db`)).to.include.members(names.filter((name) => /^MANIFEST|\.log$|\.ldb$/.test(name)));
   });
 
@@ -168,7 +168,7 @@ describe('data directory', function () {
     await writeFile(`${await madeIn(path, 'db')}/CURRENT`, 'MANIFEST-0000');
     const paused = await openDataDir(path, NODE);
     // The other one comes when this one has found the leftover broken, and before it clears it away.
-    const opened = await LevelStorage.open(
+    const opened = await DiskStorage.open(
       pausedAt(paused, { ask: 2, when: 'before' }, () => startVoteAndEnd(path)),
       BEGIN,
       fail,
@@ -181,8 +181,8 @@ describe('data directory', function () {
     await openDataDir(path, NODE);
     await writeFile(`${await madeIn(path, 'db')}/CURRENT`, 'MANIFEST-0000');
     const paused = pausedAt(await openDataDir(path, NODE), { ask: 2, when: 'after' }, () => startVoteAndEnd(path));
-    expect(await errorOf(LevelStorage.open(paused, BEGIN, fail))).to.be.instanceOf(DamageError);
-    expect(await errorOf(openAt(path)), 'and so it stays').to.be.instanceOf(DamageError);
+    expect(await errorOf(DiskStorage.open(paused, BEGIN, fail))).to.be.instanceOf(CorruptionError);
+    expect(await errorOf(openAt(path)), 'and so it stays').to.be.instanceOf(CorruptionError);
   });
 
   it('is made anew over a database that was cut short, whichever file of it is empty, zero or gone', async () => {
@@ -218,9 +218,9 @@ describe('data directory', function () {
   it('is refused when it was made anew by somebody else while this start was paused', async () => {
     const paused = await openDataDir(path, NODE);
     await rm(path, { recursive: true });
-    await expectError(LevelStorage.open(paused, BEGIN, fail), undefined, 'identity.json');
+    await expectError(DiskStorage.open(paused, BEGIN, fail), undefined, 'identity.json');
     const other = await openDataDir(path, { ...NODE, random: new SeededRandom(9) });
-    await expectError(LevelStorage.open(paused, BEGIN, fail), 'INVALID_ARGUMENT', `is of ${other.identity.nodeUuid}`);
+    await expectError(DiskStorage.open(paused, BEGIN, fail), 'INVALID_ARGUMENT', `is of ${other.identity.nodeUuid}`);
   });
 
   it('replaces its identity file as a whole, even when a claim was cut short before it tidied up', async () => {
@@ -283,7 +283,7 @@ describe('data directory', function () {
       const file = `${path}/identity.json`;
       await writeFile(file, damage(await readFile(file, 'utf8')));
       const error = await errorOf(openDataDir(path, NODE));
-      expect(error).to.be.instanceOf(DamageError);
+      expect(error).to.be.instanceOf(CorruptionError);
       expect((error as Error).message).to.contain('identity.json');
     });
   }
@@ -338,7 +338,7 @@ async function errorOf(opening: Promise<unknown>): Promise<unknown> {
 
 async function expectError(opening: Promise<unknown>, code: ErrorCode | undefined, message: string): Promise<void> {
   const error = await errorOf(opening);
-  if (code === undefined) expect(error).to.be.instanceOf(DamageError);
+  if (code === undefined) expect(error).to.be.instanceOf(CorruptionError);
   else expect(SeqError.is(error, code), String(error)).to.equal(true);
   expect((error as Error).message).to.contain(message);
 }

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { StateWrite, StorageBatch } from '../../../../src/raft/driver/ports.js';
 import { openDataDir } from '../../../../src/store/storage/data-dir.js';
-import { type Begin, LevelStorage, type Opened } from '../../../../src/store/storage/raft-storage.js';
+import { type InitMode, DiskStorage, type OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { bytesOf, textOf } from '../../raft/memory-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { CLUSTER_ID } from '../fixture.js';
@@ -11,11 +11,11 @@ import { CLUSTER_ID } from '../fixture.js';
 export const NODE = { clusterId: CLUSTER_ID, nodeId: 1, random: new SeededRandom(1) };
 export const NOTHING: StorageBatch = { entries: [], hardState: undefined, applied: undefined, compactTo: undefined };
 /** An empty log that begins at 1. */
-export const BEGIN: Begin = { type: 'joining' };
+export const BEGIN: InitMode = { type: 'joining' };
 
 /** Opens the data directory of node 1, or makes it. A failure in the background fails the test unless it is expected. */
-export async function openAt(directory: string, onFatal: (error: unknown) => void = fail): Promise<Opened> {
-  return LevelStorage.open(await openDataDir(directory, NODE), BEGIN, onFatal);
+export async function openAt(directory: string, onFatal: (error: unknown) => void = fail): Promise<OpenedStorage> {
+  return DiskStorage.open(await openDataDir(directory, NODE), BEGIN, onFatal);
 }
 
 export function fail(error: unknown): void {
@@ -68,7 +68,7 @@ export function put(key: string, value: string): StateWrite {
 }
 
 /** What an opened storage says, as plain values. */
-export function contentOf({ storage, hardState, appliedIndex, confState, state }: Opened) {
+export function contentOf({ storage, hardState, appliedIndex, confState, state }: OpenedStorage) {
   return {
     log: storage.entries(storage.firstIndex, storage.lastIndex, 1e9).map((entry) => `${entry.index}@${entry.term} ${textOf(entry)}`),
     vote: `${hardState.term} ${hardState.votedFor ?? 'none'}`,
@@ -81,7 +81,7 @@ export function contentOf({ storage, hardState, appliedIndex, confState, state }
 export type WholeContent = ReturnType<typeof wholeContentOf>;
 
 /** The members too. */
-export function wholeContentOf(opened: Opened) {
+export function wholeContentOf(opened: OpenedStorage) {
   return { ...contentOf(opened), members: JSON.stringify(opened.confState) };
 }
 

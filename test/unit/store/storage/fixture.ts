@@ -2,23 +2,23 @@ import { open as openFile } from 'node:fs/promises';
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
 import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.js';
-import type { Opened } from '../../../../src/store/storage/raft-storage.js';
+import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { errorOf, NOTHING, openAt, put, TestFolder } from './disk.js';
 
 /** One data directory of a test, and the ways into it: through the store, and behind its back. */
-export class LevelStage {
+export class StorageFixture {
   readonly folder: TestFolder;
   readonly path: string;
-  readonly #open: Opened[] = [];
+  readonly #open: OpenedStorage[] = [];
 
   private constructor(folder: TestFolder) {
     this.folder = folder;
     this.path = folder.in('data');
   }
 
-  static async make(): Promise<LevelStage> {
-    return new LevelStage(await TestFolder.make());
+  static async make(): Promise<StorageFixture> {
+    return new StorageFixture(await TestFolder.make());
   }
 
   async remove(): Promise<void> {
@@ -27,13 +27,13 @@ export class LevelStage {
   }
 
   /** Opens, and closes at the end of the test at the latest. */
-  async opened(): Promise<Opened> {
+  async opened(): Promise<OpenedStorage> {
     const found = await openAt(this.path);
     this.keep(found);
     return found;
   }
 
-  keep(opened: Opened): void {
+  keep(opened: OpenedStorage): void {
     this.#open.push(opened);
   }
 

@@ -2,7 +2,7 @@ import { crc32 } from 'node:zlib';
 import { expect } from 'chai';
 import fc from 'fast-check';
 import { SeqError } from '../../../../src/base/errors.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { CHAIN_START, decodeChunk, encodeChunk } from '../../../../src/store/storage/log-chunk.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 
@@ -32,17 +32,17 @@ describe('chunk', () => {
     for (let bit = 0; bit < bytes.length * 8; bit += 1) {
       const flipped = Uint8Array.from(bytes);
       flipped[bit >> 3]! ^= 1 << (bit & 7);
-      expect(() => decodeChunk(flipped, 7), `bit ${bit}`).to.throw(DamageError, 'log chunk 7');
+      expect(() => decodeChunk(flipped, 7), `bit ${bit}`).to.throw(CorruptionError, 'log chunk 7');
     }
   });
 
   it('shows that it was cut short, at any length, or that something was added', () => {
     const { bytes } = encodeChunk(entriesOf([1, 2, 2], 7), CHAIN_START);
     for (let length = 0; length < bytes.length; length += 1) {
-      expect(() => decodeChunk(bytes.slice(0, length), 7), `${length} bytes`).to.throw(DamageError);
-      expect(() => decodeChunk(bytes.slice(length + 1), 7), `without ${length + 1}`).to.throw(DamageError);
+      expect(() => decodeChunk(bytes.slice(0, length), 7), `${length} bytes`).to.throw(CorruptionError);
+      expect(() => decodeChunk(bytes.slice(length + 1), 7), `without ${length + 1}`).to.throw(CorruptionError);
     }
-    expect(() => decodeChunk(Buffer.concat([bytes, Buffer.alloc(1)]), 7)).to.throw(DamageError);
+    expect(() => decodeChunk(Buffer.concat([bytes, Buffer.alloc(1)]), 7)).to.throw(CorruptionError);
   });
 
   it('shows two flipped bits anywhere, and bytes that changed places', () => {
@@ -53,7 +53,7 @@ describe('chunk', () => {
         fc.pre(one !== other);
         const flipped = Uint8Array.from(bytes);
         for (const bit of [one, other]) flipped[bit >> 3]! ^= 1 << (bit & 7);
-        expect(() => decodeChunk(flipped, 7)).to.throw(DamageError);
+        expect(() => decodeChunk(flipped, 7)).to.throw(CorruptionError);
       }),
       { numRuns: 500 },
     );
@@ -61,7 +61,7 @@ describe('chunk', () => {
 
   it('is not the chunk of another place', () => {
     const { bytes } = encodeChunk(entriesOf([1], 7), CHAIN_START);
-    expect(() => decodeChunk(bytes, 8)).to.throw(DamageError, 'says it begins at 7');
+    expect(() => decodeChunk(bytes, 8)).to.throw(CorruptionError, 'says it begins at 7');
   });
 
   it('of another format is no damage: the version that wrote it can read it', () => {

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import type { Entry } from '../../../../src/raft/types.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import type { LogStart } from '../../../../src/store/storage/layout.js';
-import { BEGINNING, LevelLog } from '../../../../src/store/storage/log.js';
+import { EMPTY_LOG_START, ChunkedLog } from '../../../../src/store/storage/log.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 
 const MiB = 1024 * 1024;
@@ -21,7 +21,7 @@ describe('log of chunks', () => {
     for (const missing of [1, 3]) {
       const left = new Map(chunks);
       left.delete(missing);
-      expect(() => load(left), `chunk ${missing}`).to.throw(DamageError, 'hole');
+      expect(() => load(left), `chunk ${missing}`).to.throw(CorruptionError, 'hole');
     }
   });
 
@@ -29,11 +29,11 @@ describe('log of chunks', () => {
     const { chunks } = written([entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2], 4)]);
     const other = written([entriesOf([1, 1]), entriesOf([2], 3), entriesOf([2], 4)]);
     expect(() => load(new Map([...chunks, [3, other.chunks.get(3)!]])), 'the one after does not follow').to.throw(
-      DamageError,
+      CorruptionError,
       'chunk 4 does not follow',
     );
-    expect(() => load(new Map([...chunks, [4, other.chunks.get(4)!]])), 'it does not follow').to.throw(DamageError, 'chunk 4 does not follow');
-    expect(() => load(new Map([...chunks, [3, chunks.get(4)!]])), 'exchanged').to.throw(DamageError, 'says it begins at 4');
+    expect(() => load(new Map([...chunks, [4, other.chunks.get(4)!]])), 'it does not follow').to.throw(CorruptionError, 'chunk 4 does not follow');
+    expect(() => load(new Map([...chunks, [3, chunks.get(4)!]])), 'exchanged').to.throw(CorruptionError, 'says it begins at 4');
   });
 
   it('writes what a conflict leaves of a chunk again, in one chunk with what is new', () => {
@@ -65,7 +65,7 @@ describe('log of chunks', () => {
     expect(reads).to.deep.equal([3, 9]);
     expect([8, 9, 10, 11, 12].map((index) => log.entryAt(index)?.term)).to.deep.equal([1, 1, 2, 2, undefined]);
     chunks.delete(1);
-    expect(() => log.entryAt(2)).to.throw(DamageError, 'log chunk 1 is gone');
+    expect(() => log.entryAt(2)).to.throw(CorruptionError, 'log chunk 1 is gone');
   });
 
   it('decodes an old chunk once for all of its entries that are read in a row, and never shows what was replaced', () => {
@@ -126,9 +126,9 @@ describe('log of chunks', () => {
       const { log, chunks } = written(appends);
       const old = new Map(chunks);
       compact(log, chunks, 3);
-      expect(() => load(new Map([...chunks, [3, old.get(3)!]]), log)).to.throw(DamageError, 'begins at 4, but there is a chunk 3');
+      expect(() => load(new Map([...chunks, [3, old.get(3)!]]), log)).to.throw(CorruptionError, 'begins at 4, but there is a chunk 3');
       const start = { firstIndex: 4, termBefore: 1, hashBefore: new Uint8Array(16) };
-      expect(() => new LevelLog(() => undefined, start).load(4, old.get(4)!)).to.throw(DamageError, 'chunk 4 does not follow');
+      expect(() => new ChunkedLog(() => undefined, start).load(4, old.get(4)!)).to.throw(CorruptionError, 'chunk 4 does not follow');
     });
 
     it('finds every entry of thousands of chunks while the front goes', () => {
@@ -163,10 +163,10 @@ describe('log of chunks', () => {
 
 type Chunks = Map<number, Uint8Array>;
 
-function written(appends: readonly (readonly Entry[])[]): { readonly log: LevelLog; readonly chunks: Chunks; readonly reads: number[] } {
+function written(appends: readonly (readonly Entry[])[]): { readonly log: ChunkedLog; readonly chunks: Chunks; readonly reads: number[] } {
   const chunks: Chunks = new Map();
   const reads: number[] = [];
-  const log = new LevelLog((firstIndex) => {
+  const log = new ChunkedLog((firstIndex) => {
     reads.push(firstIndex);
     return chunks.get(firstIndex);
   });
@@ -174,14 +174,14 @@ function written(appends: readonly (readonly Entry[])[]): { readonly log: LevelL
   return { log, chunks, reads };
 }
 
-function commit(log: LevelLog, chunks: Chunks, change: ReturnType<LevelLog['prepare']>): void {
+function commit(log: ChunkedLog, chunks: Chunks, change: ReturnType<ChunkedLog['prepare']>): void {
   for (const { firstIndex } of change.removed) chunks.delete(firstIndex);
   chunks.set(change.added.firstIndex, change.bytes);
   log.commit(change);
 }
 
 /** Returns the first indexes of what went. */
-function compact(log: LevelLog, chunks: Chunks, to: number): readonly number[] {
+function compact(log: ChunkedLog, chunks: Chunks, to: number): readonly number[] {
   const compaction = log.prepareCompaction(to);
   if (compaction === undefined) return [];
   for (const { firstIndex } of compaction.removed) chunks.delete(firstIndex);
@@ -190,14 +190,14 @@ function compact(log: LevelLog, chunks: Chunks, to: number): readonly number[] {
 }
 
 /** `like`: a log with the same start. */
-function load(chunks: Chunks, like?: LevelLog, start = startOf(like)): LevelLog {
-  const log = new LevelLog((firstIndex) => chunks.get(firstIndex), start);
+function load(chunks: Chunks, like?: ChunkedLog, start = startOf(like)): ChunkedLog {
+  const log = new ChunkedLog((firstIndex) => chunks.get(firstIndex), start);
   for (const [firstIndex, bytes] of [...chunks].sort(([one], [other]) => one - other)) log.load(firstIndex, bytes);
   return log;
 }
 
-function startOf(log: LevelLog | undefined): LogStart {
-  if (log === undefined || log.firstIndex === 1) return BEGINNING;
+function startOf(log: ChunkedLog | undefined): LogStart {
+  if (log === undefined || log.firstIndex === 1) return EMPTY_LOG_START;
   const before = log.firstIndex - 1;
   return { firstIndex: log.firstIndex, termBefore: log.termAt(before)!, hashBefore: log.hashAt(before)! };
 }

@@ -1,6 +1,6 @@
 import { appendFile, open, truncate, writeFile } from 'node:fs/promises';
 import { expect } from 'chai';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { type Mark, Marker } from '../../../../src/store/storage/marker.js';
 import { rewrite, TestFolder } from './disk.js';
 
@@ -136,6 +136,6 @@ async function expectDamage(path: string, why: string): Promise<void> {
     () => undefined,
     (reason: unknown) => reason,
   );
-  expect(error).to.be.instanceOf(DamageError);
-  expect((error as DamageError).message).to.contain(why);
+  expect(error).to.be.instanceOf(CorruptionError);
+  expect((error as CorruptionError).message).to.contain(why);
 }

@@ -1,5 +1,5 @@
 import { SeqError } from '../../../../src/base/errors.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { openAt, type WholeContent, wholeContentOf } from './disk.js';
 
 /**
@@ -18,7 +18,7 @@ async function open(directory: string): Promise<Answer> {
     return { content };
   } catch (error) {
     // A flipped bit can make this the data of another cluster; that is a refusal too.
-    if (error instanceof DamageError || SeqError.is(error, 'INVALID_ARGUMENT')) return { refused: error.message };
+    if (error instanceof CorruptionError || SeqError.is(error, 'INVALID_ARGUMENT')) return { refused: error.message };
     return { broken: error instanceof Error ? (error.stack ?? error.message) : String(error) };
   }
 }

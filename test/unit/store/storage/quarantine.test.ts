@@ -3,7 +3,7 @@ import { basename } from 'node:path';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { findIdentity, openDataDir, readQuarantine, setAside, writeQuarantine } from '../../../../src/store/storage/data-dir.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { errorOf, NODE, NOTHING, openAt, TestFolder } from './disk.js';
@@ -54,13 +54,13 @@ describe('quarantine', () => {
       expect(found?.sinceUnixMs).to.be.greaterThan(0);
     }
     await writeFile(`${path}/quarantine.json`, JSON.stringify(NOTE).slice(0, -5));
-    expect(await errorOf(openDataDir(path, NODE))).to.be.instanceOf(DamageError);
+    expect(await errorOf(openDataDir(path, NODE))).to.be.instanceOf(CorruptionError);
   });
 
   it('keeps a store from starting there', async () => {
     writeQuarantine(path, NOTE);
     const error = await errorOf(openAt(path));
-    expect(error).to.be.instanceOf(DamageError);
+    expect(error).to.be.instanceOf(CorruptionError);
     expect((error as Error).message).to.contain(NOTE.reason);
   });
 
@@ -111,7 +111,7 @@ describe('quarantine', () => {
       const begun = folder.in('data', 'damaged-17-0123abcd');
       await mkdir(begun);
       for (const name of moved) await rename(`${path}/${name}`, `${begun}/${name}`);
-      expect(await errorOf(openAt(path)), 'still quarantined').to.be.instanceOf(DamageError);
+      expect(await errorOf(openAt(path)), 'still quarantined').to.be.instanceOf(CorruptionError);
       expect(await setAside(path, { nowMs: NOW_MS, random: new SeededRandom(4) })).to.equal(begun);
       expect([await readdir(path), (await readdir(begun)).length]).to.deep.equal([['damaged-17-0123abcd'], 4]);
     });

@@ -5,97 +5,97 @@ import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { HardState } from '../../../../src/raft/types.js';
-import { DamageError } from '../../../../src/store/storage/errors.js';
+import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { Marker } from '../../../../src/store/storage/marker.js';
-import type { Opened } from '../../../../src/store/storage/raft-storage.js';
+import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { projectRoot } from '../../../project-root.js';
 import { entriesOf } from '../../raft/memory-storage.js';
 import { contentOf, copyTo, dataFilesIn, errorOf, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
-import { expectError, flipped, hard, key, LevelStage, spyOnDisk } from './fixture.js';
+import { expectError, flipped, hard, key, StorageFixture, spyOnDisk } from './fixture.js';
 import { storageSuite } from './storage-suite.js';
 
 storageSuite('LevelDB', (directory) => openAt(directory));
 
-describe('LevelStorage', function () {
+describe('DiskStorage', function () {
   this.timeout(20_000);
 
-  let stage: LevelStage;
+  let fixture: StorageFixture;
   let folder: TestFolder;
   let path: string;
 
   beforeEach(async () => {
-    stage = await LevelStage.make();
-    ({ folder, path } = stage);
+    fixture = await StorageFixture.make();
+    ({ folder, path } = fixture);
   });
 
-  afterEach(() => stage.remove());
+  afterEach(() => fixture.remove());
 
   describe('is opened by one', () => {
     it('in the same process: a second one is told that it is in use', async () => {
-      await stage.opened();
+      await fixture.opened();
       await expectError(openAt(path), SeqError, 'is in use by another seqsvr process');
     });
 
     it('in another process: this one is told that it is in use, and gets it when that one was killed', async () => {
-      await stage.filled();
+      await fixture.filled();
       const holder = await holdLock(folder.in('data', 'db'));
       await expectError(openAt(path), SeqError, 'is in use by another seqsvr process');
       holder.kill('SIGKILL');
       await once(holder, 'exit');
-      expect((await stage.opened()).storage.lastIndex).to.equal(8);
+      expect((await fixture.opened()).storage.lastIndex).to.equal(8);
     });
 
     it('and is free again after it was refused or closed', async () => {
-      await stage.filled();
+      await fixture.filled();
       await rm(folder.in('data', 'marker'));
-      await expectError(openAt(path), DamageError, 'marker');
-      await expectError(openAt(path), DamageError, 'marker');
+      await expectError(openAt(path), CorruptionError, 'marker');
+      await expectError(openAt(path), CorruptionError, 'marker');
     });
   });
 
   describe('never guesses', () => {
     it('when CURRENT, which names the live files, is gone: not an empty database', async () => {
-      await stage.filled();
+      await fixture.filled();
       await rm(folder.in('data', 'db', 'CURRENT'));
-      await expectError(openAt(path), DamageError, 'cannot be opened');
+      await expectError(openAt(path), CorruptionError, 'cannot be opened');
     });
 
     it('when the whole database is gone', async () => {
-      await stage.filled();
+      await fixture.filled();
       await rm(folder.in('data', 'db'), { recursive: true });
-      await expectError(openAt(path), DamageError, 'cannot be opened');
+      await expectError(openAt(path), CorruptionError, 'cannot be opened');
     });
 
     it('when any one file of it is gone', async () => {
-      await stage.filled();
+      await fixture.filled();
       const good = folder.in('good');
       await copyTo(path, good);
       for (const file of await dataFilesIn(good)) {
         await copyTo(good, path);
         await rm(file.replace(good, path));
         const error = await errorOf(openAt(path));
-        expect(error instanceof DamageError || SeqError.is(error, 'INVALID_ARGUMENT'), `${file}: ${String(error)}`).to.equal(true);
+        expect(error instanceof CorruptionError || SeqError.is(error, 'INVALID_ARGUMENT'), `${file}: ${String(error)}`).to.equal(true);
       }
     });
 
     it('when the database is the one of another node', async () => {
-      await stage.filled();
-      await stage.tamper((database) => database.put('identity', Buffer.from('f'.repeat(32))));
-      await expectError(openAt(path), DamageError, 'not the one that identity.json speaks of');
+      await fixture.filled();
+      await fixture.tamper((database) => database.put('identity', Buffer.from('f'.repeat(32))));
+      await expectError(openAt(path), CorruptionError, 'does not match identity.json');
     });
 
     it('when the database is an old copy of itself: log and votes were promised since', async () => {
-      await stage.filled();
+      await fixture.filled();
       await copyTo(folder.in('data', 'db'), folder.in('old'));
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2], 9) });
-      await stage.close();
+      await fixture.close();
       await copyTo(folder.in('old'), folder.in('data', 'db'));
-      await expectError(openAt(path), DamageError, 'the log lost its end: it reaches 8, the marker says 9');
+      await expectError(openAt(path), CorruptionError, 'the log lost its end: it reaches 8, the marker says 9');
     });
 
     it('when a vote was lost, or another one is in its place', async () => {
-      await stage.filled();
+      await fixture.filled();
       const current = await hardRecord();
       for (const [term, votedFor, says] of [
         [1, 3, 'term 1'],
@@ -103,12 +103,12 @@ describe('LevelStorage', function () {
         [2, undefined, 'vote none'],
       ] as const) {
         await rewriteHard({ term, votedFor });
-        await expectError(openAt(path), DamageError, says);
+        await expectError(openAt(path), CorruptionError, says);
       }
-      await stage.tamper((database) => database.del('hard'));
-      await expectError(openAt(path), DamageError, 'the hard state is gone from the database');
-      await stage.tamper((database) => database.put('hard', current));
-      expect((await stage.opened()).hardState).to.deep.equal(hard({ term: 2, votedFor: 3 }));
+      await fixture.tamper((database) => database.del('hard'));
+      await expectError(openAt(path), CorruptionError, 'the hard state is gone from the database');
+      await fixture.tamper((database) => database.put('hard', current));
+      expect((await fixture.opened()).hardState).to.deep.equal(hard({ term: 2, votedFor: 3 }));
     });
 
     for (const [name, change, why] of [
@@ -120,38 +120,38 @@ describe('LevelStorage', function () {
       ['was replaced by another log', async (db) => db.clear({ gte: 'log/', lt: 'log/~' }), 'lost its end'],
     ] as readonly (readonly [string, (database: ClassicLevel<string, Uint8Array>) => Promise<void>, string])[]) {
       it(`when a chunk of the log ${name}`, async () => {
-        await stage.filled();
-        await stage.tamper(change);
-        await expectError(openAt(path), DamageError, why);
+        await fixture.filled();
+        await fixture.tamper(change);
+        await expectError(openAt(path), CorruptionError, why);
       });
     }
 
     it('when the last chunk has one flipped bit and the marker lags behind it: it was acknowledged, so it is not cut off', async () => {
-      await stage.filled();
+      await fixture.filled();
       const marker = await readFile(folder.in('data', 'marker'));
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2, 2], 9) });
-      await stage.close();
+      await fixture.close();
       await rewrite(folder.in('data', 'marker'), () => marker);
-      await stage.tamper(async (db) => db.put(key(9), flipped((await db.get(key(9)))!)));
-      await expectError(openAt(path), DamageError, 'log chunk 9: crc');
+      await fixture.tamper(async (db) => db.put(key(9), flipped((await db.get(key(9)))!)));
+      await expectError(openAt(path), CorruptionError, 'log chunk 9: crc');
     });
 
     it('when the end of the log is gone that was acknowledged and not yet applied: only the marker knows of it', async () => {
-      await stage.filled();
-      const { storage } = await stage.opened();
+      await fixture.filled();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2, 2], 9) });
-      await stage.close();
-      await stage.tamper((db) => db.del(key(9)));
-      await expectError(openAt(path), DamageError, 'the log lost its end: it reaches 8, the marker says 10');
+      await fixture.close();
+      await fixture.tamper((db) => db.del(key(9)));
+      await expectError(openAt(path), CorruptionError, 'the log lost its end: it reaches 8, the marker says 10');
     });
 
     it('when the log reaches as far as it should, but is another one', async () => {
-      await stage.filled();
+      await fixture.filled();
       const marker = await Marker.open(folder.in('data', 'marker'));
       await marker.write({ ...marker.mark, lastHash: new Uint8Array(16) });
       await marker.close();
-      await expectError(openAt(path), DamageError, 'entry 8 differs');
+      await expectError(openAt(path), CorruptionError, 'entry 8 differs');
     });
 
     for (const [name, change] of [
@@ -160,65 +160,65 @@ describe('LevelStorage', function () {
       ['came from nowhere', (db) => db.put('state/key/4', Buffer.from('v'))],
     ] as readonly (readonly [string, (database: ClassicLevel<string, Uint8Array>) => Promise<void>])[]) {
       it(`when a record of the state ${name}: LevelDB does not check what it reads`, async () => {
-        await stage.filled();
-        await stage.tamper(change);
-        await expectError(openAt(path), DamageError, 'the state is not as it was written at entry 7');
+        await fixture.filled();
+        await fixture.tamper(change);
+        await expectError(openAt(path), CorruptionError, 'the state is not as it was written at entry 7');
       });
     }
 
     it('when the applied index is lost, changed, or beyond the log', async () => {
-      await stage.filled();
-      await stage.tamper(async (db) => db.put('applied', flipped((await db.get('applied'))!)));
-      await expectError(openAt(path), DamageError, 'applied index is not as it was written');
-      await stage.tamper((db) => db.del('applied'));
-      await expectError(openAt(path), DamageError, 'the applied index is gone from the database');
+      await fixture.filled();
+      await fixture.tamper(async (db) => db.put('applied', flipped((await db.get('applied'))!)));
+      await expectError(openAt(path), CorruptionError, 'applied index is not as it was written');
+      await fixture.tamper((db) => db.del('applied'));
+      await expectError(openAt(path), CorruptionError, 'the applied index is gone from the database');
     });
 
     it('when the hard state is changed, or says that more was committed than there is', async () => {
-      await stage.filled();
-      const { storage } = await stage.opened();
+      await fixture.filled();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, hardState: hard({ term: 2, votedFor: 3, commitIndex: 9 }) });
-      await stage.close();
-      await expectError(openAt(path), DamageError, 'the log ends at 8 but 9 was committed');
-      await stage.tamper(async (db) => db.put('hard', flipped((await db.get('hard'))!)));
-      await expectError(openAt(path), DamageError, 'hard state is not as it was written');
+      await fixture.close();
+      await expectError(openAt(path), CorruptionError, 'the log ends at 8 but 9 was committed');
+      await fixture.tamper(async (db) => db.put('hard', flipped((await db.get('hard'))!)));
+      await expectError(openAt(path), CorruptionError, 'hard state is not as it was written');
     });
   });
 
   describe('survives', () => {
     it('a crash between the batch and the marker: the marker may lag, and never leads', async () => {
-      await stage.filled();
+      await fixture.filled();
       const marker = await readFile(folder.in('data', 'marker'));
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2, 2], 9) });
-      await stage.close();
+      await fixture.close();
       await rewrite(folder.in('data', 'marker'), () => marker);
-      expect((await stage.opened()).storage.lastIndex).to.equal(10);
+      expect((await fixture.opened()).storage.lastIndex).to.equal(10);
     });
 
     it('a crash anywhere in a write that cuts the log: the marker steps back BEFORE', async () => {
-      await stage.filled();
+      await fixture.filled();
       const before = folder.in('before');
       await copyTo(path, before);
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2], 8) });
-      await stage.close();
+      await fixture.close();
       const [, steppedBack] = await markersOf(path);
       await rewrite(folder.in('data', 'marker'), () => steppedBack!);
-      expect(contentOf(await stage.opened()).log.at(-1), 'after the batch, before the last marker').to.equal('8@2 8@2');
-      await stage.close();
+      expect(contentOf(await fixture.opened()).log.at(-1), 'after the batch, before the last marker').to.equal('8@2 8@2');
+      await fixture.close();
       await copyTo(before, path);
       await rewrite(folder.in('data', 'marker'), () => steppedBack!);
-      expect(contentOf(await stage.opened()).log.at(-1), 'after the first marker, before the batch').to.equal('8@1 8@1');
+      expect(contentOf(await fixture.opened()).log.at(-1), 'after the first marker, before the batch').to.equal('8@1 8@1');
     });
 
     it('one failed write: it rejects, and nothing is written after it', async () => {
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([1]) });
-      await stage.close();
+      await fixture.close();
       expect(await errorOf(storage.write({ ...NOTHING, entries: entriesOf([1], 2) }))).to.be.instanceOf(Error);
       await expectError(storage.write(NOTHING), Error, 'nothing is written after a failed write');
-      expect(contentOf(await stage.opened()).log).to.deep.equal(['1@1 1@1']);
+      expect(contentOf(await fixture.opened()).log).to.deep.equal(['1@1 1@1']);
     });
 
     it('a marker that cannot be written: a vote rejects, an append tells in the background and with the next write', async () => {
@@ -228,7 +228,7 @@ describe('LevelStorage', function () {
       ]) {
         const told: unknown[] = [];
         const found = await openAt(path, (error) => void told.push(error));
-        stage.keep(found);
+        fixture.keep(found);
         const { storage } = found;
         const restore = failMarkers();
         const outcomes = [await errorOf(storage.write(batch)), await errorOf(storage.write({ ...NOTHING, entries: entriesOf([1]) }))];
@@ -236,7 +236,7 @@ describe('LevelStorage', function () {
         expect(outcomes[0] === undefined, 'the vote is not spoken').to.equal(batch.hardState === undefined);
         expect(told.length, 'the append is told in the background').to.equal(batch.hardState === undefined ? 1 : 0);
         expect((outcomes[1] as Error).message).to.match(batch.hardState === undefined ? /no space left/ : /nothing is written/);
-        await stage.close();
+        await fixture.close();
         await rm(path, { recursive: true });
       }
     });
@@ -246,7 +246,7 @@ describe('LevelStorage', function () {
     it('that the marker could not be written behind an append, though nothing else is ever written', async () => {
       const told: unknown[] = [];
       const { storage } = await openAt(path, (error) => void told.push(error));
-      stage.keep({ storage } as Opened);
+      fixture.keep({ storage } as OpenedStorage);
       const restore = failMarkers();
       await storage.write({ ...NOTHING, entries: entriesOf([1]) });
       restore();
@@ -257,7 +257,7 @@ describe('LevelStorage', function () {
     it('nothing twice: what rejects a write is told by the write', async () => {
       const told: unknown[] = [];
       const { storage } = await openAt(path, (error) => void told.push(error));
-      stage.keep({ storage } as Opened);
+      fixture.keep({ storage } as OpenedStorage);
       const restore = failMarkers();
       expect(await errorOf(storage.write({ ...NOTHING, hardState: hard({ term: 9 }) }))).to.be.instanceOf(Error);
       restore();
@@ -270,7 +270,7 @@ describe('LevelStorage', function () {
     it('whatever it writes, the first identity too: no write of the database goes unsynced', async () => {
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
-        await stage.filled();
+        await fixture.filled();
       } finally {
         restore();
       }
@@ -280,7 +280,7 @@ describe('LevelStorage', function () {
     });
 
     it('a vote before it is spoken: the batch, then the marker, both synced', async () => {
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
         await storage.write({ ...NOTHING, hardState: hard({ term: 2, votedFor: 3 }) });
@@ -291,11 +291,11 @@ describe('LevelStorage', function () {
     });
 
     it('an append before its mark: the marker never leads', async () => {
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
         await storage.write({ ...NOTHING, entries: entriesOf([1, 1]) });
-        await stage.close();
+        await fixture.close();
         expect(steps).to.deep.equal([`batch ${key(1)} synced`, 'marker written', 'marker synced']);
       } finally {
         restore();
@@ -303,7 +303,7 @@ describe('LevelStorage', function () {
     });
 
     it('a marker that steps back before the cut that it steps back for', async () => {
-      const { storage } = await stage.opened();
+      const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([1, 1]) });
       await storage.write({ ...NOTHING, hardState: hard({ term: 2 }) });
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
@@ -318,7 +318,7 @@ describe('LevelStorage', function () {
 
   async function hardRecord(): Promise<Uint8Array> {
     let record: Uint8Array | undefined;
-    await stage.tamper(async (database) => void (record = await database.get('hard')));
+    await fixture.tamper(async (database) => void (record = await database.get('hard')));
     return record!;
   }
 
@@ -332,7 +332,7 @@ describe('LevelStorage', function () {
     const database = new ClassicLevel<string, Uint8Array>(folder.in('other', 'db'), { keyEncoding: 'utf8', valueEncoding: 'view' });
     const record = (await database.get('hard'))!;
     await database.close();
-    await stage.tamper((target) => target.put('hard', record));
+    await fixture.tamper((target) => target.put('hard', record));
   }
 });
 

@@ -29,7 +29,7 @@ export interface GetStatusRequest {
 export interface GetStatusResponse {
   /** The node's name in its configuration. */
   name: string;
-  /** The cluster it belongs to, 32 hex digits. Empty: an AllocSvr that has not registered yet. */
+  /** The cluster id, 32 hex digits. Empty for an AllocSvr that has not registered yet. */
   clusterId: string;
   /** The program's version. */
   version: string;
@@ -45,53 +45,53 @@ export interface GetStatusResponse {
     /** Set by an AllocSvr. */
     { $case: "alloc"; value: AllocStatus }
     | undefined;
-  /** What somebody should look at, since the process started; at most one of each kind. */
+  /** The active alarms since the process started; at most one of each kind. */
   alarms: Alarm[];
-  /** The newest level of a cluster that this program knows. Absent: it is 0.1.0, which knows none. */
+  /** The highest cluster level that this node supports. Absent in release 0.1.0. */
   knownLevel?: number | undefined;
 }
 
 export interface Alarm {
   /** CORRUPT, NOSPACE, CLOCK_JUMP or ORDER. */
   kind: string;
-  /** What happened last, for people. */
+  /** A human-readable description of the latest occurrence. */
   what: string;
-  /** When it first happened since it was last disarmed, by the node's wall clock, in ms since 1970. */
+  /** The first occurrence since the alarm was last disarmed, in Unix ms on the node's clock. */
   sinceUnixMs: bigint;
-  /** When it last happened. */
+  /** The latest occurrence, in Unix ms. */
   lastUnixMs: bigint;
 }
 
 export interface DisarmAlarmsRequest {
-  /** Which. Empty: all. */
+  /** The kind of alarm to clear. Empty: all kinds. */
   kind: string;
 }
 
 export interface DisarmAlarmsResponse {
-  /** Those that were there. */
+  /** The alarms that were cleared. */
   alarms: Alarm[];
 }
 
 export interface StoreStatus {
-  /** Its Raft node id. 0: quarantined, and its identity cannot be read. */
+  /** The Raft node id. 0 if the node is quarantined and its identity is unreadable. */
   nodeId: number;
-  /** The identity of its data directory, 32 hex digits. Empty: quarantined, and it cannot be read. */
+  /** The identity of the data directory, 32 hex digits. Empty if the node is quarantined and it is unreadable. */
   nodeUuid: string;
-  /** follower, preCandidate, candidate or leader; quarantined: it takes no part in Raft. */
+  /** follower, preCandidate, candidate, leader, or quarantined (not participating in Raft). */
   raftRole: string;
-  /** The Raft term it is in. 0: it never heard of one. */
+  /** The current Raft term. 0: none yet. */
   term: bigint;
-  /** The leader this node knows. 0: none. */
+  /** The Raft node id of the leader. 0: unknown. */
   leaderId: number;
-  /** Index of the last entry in its log. 0: the log is empty. */
+  /** Index of the last log entry. 0: the log is empty. */
   lastIndex: bigint;
-  /** Index of the last entry it knows to be committed. 0: none. */
+  /** Index of the last entry known to be committed. 0: none. */
   commitIndex: bigint;
-  /** Index of the last entry it has applied. 0: none. */
+  /** Index of the last applied entry. 0: none. */
   appliedIndex: bigint;
-  /** Hex digest over everything applied so far: equal on all nodes at equal applied_index. */
+  /** A hex digest of the applied state. It is equal on all nodes with the same applied_index. */
   stateHash: string;
-  /** Absent: nothing is committed yet. */
+  /** The version of the routing table. Absent: nothing is committed yet. */
   routingVersion?:
     | Version
     | undefined;
@@ -99,65 +99,68 @@ export interface StoreStatus {
   geometry?:
     | Geometry
     | undefined;
-  /** The committed lease arithmetic. Absent: nothing is committed yet. */
+  /** The committed lease terms. Absent: nothing is committed yet. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** Sections of the set. 0: nothing is committed yet. */
+  /** The number of sections in the set. 0: nothing is committed yet. */
   sectionCount: number;
-  /** Sections that nobody owns now. */
+  /** The number of sections without an owner. */
   unassignedCount: number;
-  /** Every AllocSvr it knows, by id. */
+  /** All known AllocSvrs, sorted by id. */
   allocs: AllocMember[];
-  /** Every member of the set as this node has applied it, by id. Empty: a joiner that was not added yet, or quarantined. */
+  /** The members in this node's applied state, sorted by id. Empty if the node is waiting to join or quarantined. */
   members: StoreMember[];
-  /** Absent: it is not quarantined. */
+  /** Set only if the node is quarantined. */
   quarantine?:
     | Quarantine
     | undefined;
-  /** Index of the first entry that is still in its log; what came before is compacted. 0: quarantined. */
+  /** Index of the first log entry that is not compacted. 0 if the node is quarantined. */
   firstIndex: bigint;
   /**
-   * What it is by its own view: voter, learner, leaving; joining: it waits to be added; removed: it was a member and was
-   * told that it is one no more; quarantined: it counts for nothing.
+   * The node's own view of its membership: voter, learner, leaving, joining (waiting to be added), removed (notified of
+   * its removal) or quarantined.
    */
   standing: string;
   /** host:port that other StoreSvrs dial to reach it. */
   peerAddress: string;
-  /** host:port of its store API, as others dial it. */
+  /** The advertised host:port of the store API. */
   address: string;
-  /** Bytes in its data directory, a few seconds old. 0: not known. */
+  /** The size of the data directory, measured within the last few seconds. 0: unknown. */
   dataBytes: bigint;
-  /** Bytes that it may still write there. 0: not known. */
+  /** The disk space available to the data directory. 0: unknown. */
   diskFreeBytes: bigint;
-  /** The level of the cluster, as this node has applied it. Absent: it is quarantined, or 0.1.0. */
+  /** The cluster level in this node's applied state. Absent if the node is quarantined or runs 0.1.0. */
   level?:
     | number
     | undefined;
-  /** Absent: the level may rise. */
+  /** Set only while the cluster level is on hold. */
   levelHold?:
     | LevelHold
     | undefined;
-  /** Leader only: ms until the level rises by itself, if nobody of an older level is seen. Absent: it does not. */
+  /**
+   * Leader only: the time until the cluster level rises automatically, provided that no older node appears. Absent if
+   * no rise is scheduled.
+   */
   levelRisesInMs?: bigint | undefined;
 }
 
-/** An operator keeps the level of the cluster where it is. */
+/** An operator's request to keep the cluster level from rising. */
 export interface LevelHold {
-  /** Who, and why. */
+  /** The requester and the reason. */
   reason: string;
-  /** Since when, in ms since 1970. */
+  /** When the hold was placed, in Unix ms. */
   sinceUnixMs: bigint;
 }
 
 /**
- * What is on this node's disk is not what was written there, or not what the others have. It counts for nothing until
- * Rejoin, and its removal by the others.
+ * A node is quarantined if its data is corrupt or differs from that of the other members. It takes no part in Raft
+ * until it has been removed and has rejoined (see Rejoin).
  */
 export interface Quarantine {
-  /** What was found, for people. */
+  /** A human-readable description of the problem. */
   reason: string;
-  /** Unix milliseconds of the finding. */
+  /** When the problem was detected, in Unix ms. */
   sinceUnixMs: bigint;
 }
 
@@ -166,36 +169,36 @@ export interface AllocMember {
   id: string;
   /** host:port that clients dial. */
   address: string;
-  /** Its failure domain. Empty: none was configured. */
+  /** The AllocSvr's failure domain. Empty: none was configured. */
   zone: string;
-  /** joined; draining: it is about to stop and still holds sections; gone: it has given them all back. */
+  /** joined, draining (about to stop, still owns sections) or gone (has released all sections). */
   state: string;
-  /** Sections that it owns. 0: none. */
+  /** The number of sections that the AllocSvr owns. */
   sectionCount: number;
-  /** Leader only: milliseconds since the last renewal it answered. -1: unknown. */
+  /** Leader only: the time since the leader last granted a renewal to this AllocSvr. -1: unknown. */
   heardMsAgo: bigint;
 }
 
 export interface StoreMember {
-  /** Its Raft node id. Never 0. */
+  /** The Raft node id. Never 0. */
   id: number;
-  /** Its name in the configuration. */
+  /** The node's name in the configuration. */
   name: string;
   /** host:port that other StoreSvrs dial. */
   peerAddress: string;
-  /** host:port of its store API. */
+  /** host:port of the store API. */
   address: string;
-  /** The identity of its data directory, 32 hex digits. Empty: not heard of yet. */
+  /** The identity of the member's data directory, 32 hex digits. Empty: not known yet. */
   nodeUuid: string;
   /** Leader only: the last index this member is known to hold. 0: unknown. */
   matchIndex: bigint;
-  /** Leader only: it answered within the last election timeout. */
+  /** Leader only: whether the member responded within the last election timeout. */
   isActive: boolean;
-  /** voter; learner: gets the log and has no vote; leaving: a voter until the change under way is complete. */
+  /** voter, learner (receives the log but does not vote) or leaving (votes until the current change completes). */
   role: string;
-  /** Leader only: entries it is behind the leader's last one. -1: unknown. */
+  /** Leader only: how many entries the member is behind the leader. -1: unknown. */
   lag: bigint;
-  /** A learner that becomes a voter by itself once it has caught up. */
+  /** True for a learner that is promoted automatically once it has caught up. */
   wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. 0: none. */
   replacesId: number;
@@ -203,37 +206,37 @@ export interface StoreMember {
 
 export interface ListMembersRequest {
   /**
-   * True: only a leader answers, after a quorum has confirmed it: whatever was done before is in the answer.
-   * False: any member answers at once with what it has applied.
+   * If true, only the leader responds, after confirming its leadership with a quorum, so the response includes all
+   * earlier changes. If false, any member responds immediately from its applied state.
    */
   confirm: boolean;
 }
 
 export interface ListMembersResponse {
-  /** By id. Empty: this node was not added yet. */
+  /** The members, sorted by id. Empty if this node has not been added yet. */
   members: StoreMember[];
-  /** The leader this node knows. 0: none. */
+  /** The Raft node id of the leader. 0: unknown. */
   leaderId: number;
-  /** The Raft term it is in. */
+  /** This node's current Raft term. */
   term: bigint;
-  /** Index of the last entry it has applied: the members are those of that place in the log. */
+  /** Index of the last applied entry, as of which `members` is valid. */
   appliedIndex: bigint;
 }
 
 export interface AddMemberRequest {
-  /** The cluster meant, 32 hex digits; another one answers PERMISSION_DENIED. Empty: whichever it is. */
+  /** The expected cluster id, 32 hex digits. A mismatch fails with PERMISSION_DENIED. Empty: not checked. */
   clusterId: string;
-  /** The Raft node id that the joiner drew. Never 0, never that of a member or of a former one. */
+  /** The random Raft node id that the joining member chose. Must not be 0 or the id of a current or former member. */
   id: number;
-  /** The joiner's name. Not that of a member, unless of the one that it replaces. */
+  /** The name of the joining member. Must be unused, or the name of the member that it replaces. */
   name: string;
-  /** The identity of the joiner's data directory, 32 hex digits. */
+  /** The identity of the joining member's data directory, 32 hex digits. */
   nodeUuid: string;
   /** host:port that other StoreSvrs dial. */
   peerAddress: string;
-  /** host:port of its store API. */
+  /** host:port of the store API. */
   address: string;
-  /** True: it stays a learner until it is promoted by hand. */
+  /** If true, the member stays a learner until PromoteMember is called. */
   isLearner: boolean;
   /** The member that leaves when this one becomes a voter. 0: none. */
   replacesId: number;
@@ -261,9 +264,9 @@ export interface RemoveMemberResponse {
 export interface UpdateMemberRequest {
   /** The member's name. */
   name: string;
-  /** host:port that other StoreSvrs dial. Empty: as before. */
+  /** host:port that other StoreSvrs dial. Empty: unchanged. */
   peerAddress: string;
-  /** host:port of its store API. Empty: as before. */
+  /** host:port of the store API. Empty: unchanged. */
   address: string;
 }
 
@@ -271,41 +274,41 @@ export interface UpdateMemberResponse {
 }
 
 export interface TransferLeaderRequest {
-  /** The voter that is to lead. Empty: the active one that is the furthest. */
+  /** The name of the voter that should lead. Empty: the active voter with the longest log. */
   name: string;
 }
 
 export interface TransferLeaderResponse {
-  /** Who leads now. */
+  /** The name of the new leader. */
   name: string;
 }
 
 export interface RejoinRequest {
-  /** The cluster meant, 32 hex digits; another one answers PERMISSION_DENIED. Empty: whichever it is. */
+  /** The expected cluster id, 32 hex digits. A mismatch fails with PERMISSION_DENIED. Empty: not checked. */
   clusterId: string;
-  /** The data directory meant, 32 hex digits; another one answers INVALID_ARGUMENT. Empty: whichever it is. */
+  /** The expected data directory, 32 hex digits. A mismatch fails with INVALID_ARGUMENT. Empty: not checked. */
   nodeUuid: string;
 }
 
 export interface RejoinResponse {
-  /** Where the old data is now, on that node's disk. */
+  /** The new path of the old data on the node's disk. */
   movedTo: string;
 }
 
 export interface RaiseLevelRequest {
-  /** Why, for the audit trail. */
+  /** The reason, for the audit trail. */
   reason: string;
 }
 
 export interface RaiseLevelResponse {
-  /** The level of the cluster now. */
+  /** The resulting cluster level. */
   level: number;
 }
 
 export interface HoldLevelRequest {
-  /** True: the level may rise again. */
+  /** True lifts the hold; false places it. */
   isOver: boolean;
-  /** Who wants it and why. */
+  /** The requester and the reason. */
   reason: string;
 }
 
@@ -313,93 +316,93 @@ export interface HoldLevelResponse {
 }
 
 export interface SaveSnapshotRequest {
-  /** The cluster meant, 32 hex digits; another one answers PERMISSION_DENIED. Empty: whichever it is. */
+  /** The expected cluster id, 32 hex digits. A mismatch fails with PERMISSION_DENIED. Empty: not checked. */
   clusterId: string;
 }
 
 export interface SaveSnapshotResponse {
   part?:
     | //
-    /** Comes first, and once. */
+    /** Sent once, as the first message. */
     { $case: "title"; value: SnapshotTitle }
     | //
-    /** The next bytes, at most 256 KiB. All of them together are a StateSnapshot. */
+    /** The next chunk, at most 256 KiB. The concatenated chunks form a StateSnapshot. */
     { $case: "data"; value: Buffer }
     | undefined;
 }
 
-/** What a copy of the state is. */
+/** The metadata of a snapshot. */
 export interface SnapshotTitle {
   /** The cluster, 32 hex digits. */
   clusterId: string;
-  /** Version of the routing table in it. Never absent. */
+  /** The version of the snapshot's routing table. Never absent. */
   routingVersion?:
     | Version
     | undefined;
-  /** Index of the last entry in it. Never 0. */
+  /** Index of the last entry that the snapshot includes. Never 0. */
   index: bigint;
-  /** The Raft term that the leader was in. Never 0. */
+  /** The leader's Raft term. Never 0. */
   term: bigint;
-  /** When it was made by the leader's wall clock, in ms since 1970. */
+  /** When the snapshot was taken, in Unix ms on the leader's clock. */
   takenAtUnixMs: bigint;
-  /** Hex digest over everything applied so far, as in StoreStatus. */
+  /** A hex digest of the state. See StoreStatus.state_hash. */
   stateHash: string;
-  /** Bytes that follow. Never 0. */
+  /** The total size of all chunks. Never 0. */
   totalBytes: bigint;
-  /** SHA-256 of the bytes that follow. */
+  /** SHA-256 of the concatenated chunks. */
   sha256: Buffer;
-  /** Absent: the leader has not run for long enough to know. */
+  /** Absent if the leader has not been running long enough to measure it. */
   growth?:
     | SnapshotGrowth
     | undefined;
-  /** The level of the cluster that it is of. Absent: 0. */
+  /** The cluster level of the snapshot. Absent means 0. */
   level?: number | undefined;
 }
 
-/** How fast numbers were used up while the leader looked. */
+/** The rate at which numbers were used, as measured by the leader. */
 export interface SnapshotGrowth {
-  /** Numbers a second by which max_seq of the busiest section grew, in its busiest minute. */
+  /** The growth of max_seq per second in the busiest section during its busiest minute. */
   maxSeqPerSecond: bigint;
-  /** For how long the leader has looked, in ms. */
+  /** The duration of the measurement. */
   observedMs: bigint;
 }
 
 export interface AllocStatus {
-  /** Its name, unique within the set. */
+  /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of this process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** True: it holds a valid lease. */
+  /** Whether the AllocSvr holds a valid lease. */
   isServing: boolean;
-  /** Milliseconds left of the lease. 0: none. */
+  /** The remaining time of the lease. 0: no valid lease. */
   leaseLeftMs: bigint;
-  /** Sections it owns. */
+  /** The number of sections that the AllocSvr owns. */
   sectionCount: number;
-  /** The newest table it knows. Absent: none yet. */
+  /** The version of the AllocSvr's routing table. Absent: none yet. */
   routingVersion?:
     | Version
     | undefined;
   /** Numbers handed out since the process started. */
   handedOutCount: bigint;
-  /** Uids that have a page in memory, counted by page. */
+  /** The number of uids covered by the counter pages in memory. */
   residentUidCount: bigint;
-  /** The sections that have most memory, at most 100. */
+  /** The sections that use the most memory, at most 100. */
   sections: SectionUse[];
 }
 
-/** One section as its owner has it in memory. */
+/** The in-memory state of a section on its owner. */
 export interface SectionUse {
   /** The section, counted from 0 within the set. */
   section: number;
-  /** The epoch that the owner has it in. */
+  /** The epoch in which the AllocSvr owns the section. */
   epoch: bigint;
-  /** Uids that have a page in memory, counted by page. */
+  /** The number of uids covered by the counter pages in memory. */
   residentUidCount: bigint;
-  /** Calls a second, measured over the last seconds. */
+  /** The call rate over the last few seconds. */
   callsPerSecond: number;
   /** The highest number handed out for any of its uids. */
   trueMax: bigint;
-  /** Committed ceiling, as far as the owner has heard. */
+  /** The committed max_seq, as last seen by the owner. */
   maxSeq: bigint;
 }
 
@@ -3078,13 +3081,13 @@ export const SectionUse: MessageFns<SectionUse> = {
 };
 
 /**
- * Cluster administration. Every StoreSvr and AllocSvr answers GetStatus and DisarmAlarms; the rest is for StoreSvrs, and what changes
- * something for the Raft leader: another one answers NOT_LEADER and names it. Only a quarantined StoreSvr serves Rejoin,
- * and it serves nothing besides but GetStatus.
+ * Cluster administration. Every node serves GetStatus and DisarmAlarms; only StoreSvrs serve the rest. Changes must be
+ * sent to the Raft leader; other members return NOT_LEADER with its address. Only a quarantined StoreSvr serves Rejoin,
+ * and its only other method is GetStatus.
  */
 export type AdminServiceService = typeof AdminServiceService;
 export const AdminServiceService = {
-  /** This node's own view of itself, and through it of the cluster. Never waits for a quorum. */
+  /** Returns this node's local view of itself and the cluster. Never waits for a quorum. */
   getStatus: {
     path: "/seqsvr.v1.AdminService/GetStatus" as const,
     requestStream: false as const,
@@ -3094,7 +3097,7 @@ export const AdminServiceService = {
     responseSerialize: (value: GetStatusResponse): Buffer => Buffer.from(GetStatusResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetStatusResponse => GetStatusResponse.decode(value),
   },
-  /** The StoreSvrs of the set as this node has applied them; the leader adds how far each of them is. */
+  /** Lists the StoreSvrs in this node's applied state. The leader adds their replication progress. */
   listMembers: {
     path: "/seqsvr.v1.AdminService/ListMembers" as const,
     requestStream: false as const,
@@ -3105,8 +3108,8 @@ export const AdminServiceService = {
     responseDeserialize: (value: Buffer): ListMembersResponse => ListMembersResponse.decode(value),
   },
   /**
-   * Makes a running joiner a learner. Answered once that is committed and applied; it is promoted later, by itself when
-   * is_learner is false.
+   * Adds a running StoreSvr that is waiting to join, as a learner. Returns once the change is committed and applied.
+   * The learner is later promoted automatically unless is_learner is set.
    */
   addMember: {
     path: "/seqsvr.v1.AdminService/AddMember" as const,
@@ -3117,7 +3120,7 @@ export const AdminServiceService = {
     responseSerialize: (value: AddMemberResponse): Buffer => Buffer.from(AddMemberResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AddMemberResponse => AddMemberResponse.decode(value),
   },
-  /** Makes a learner that has caught up a voter. */
+  /** Promotes a learner that has caught up to a voter. */
   promoteMember: {
     path: "/seqsvr.v1.AdminService/PromoteMember" as const,
     requestStream: false as const,
@@ -3128,7 +3131,10 @@ export const AdminServiceService = {
       Buffer.from(PromoteMemberResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PromoteMemberResponse => PromoteMemberResponse.decode(value),
   },
-  /** Takes a member out. WOULD_LOSE_QUORUM when too few of the rest are active. Its data directory never counts again. */
+  /**
+   * Removes a member. Its data directory can never be used again. Fails with WOULD_LOSE_QUORUM if too few of the
+   * remaining members are active.
+   */
   removeMember: {
     path: "/seqsvr.v1.AdminService/RemoveMember" as const,
     requestStream: false as const,
@@ -3139,7 +3145,7 @@ export const AdminServiceService = {
       Buffer.from(RemoveMemberResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RemoveMemberResponse => RemoveMemberResponse.decode(value),
   },
-  /** Changes where a member is reached. */
+  /** Changes the addresses of a member. */
   updateMember: {
     path: "/seqsvr.v1.AdminService/UpdateMember" as const,
     requestStream: false as const,
@@ -3150,7 +3156,7 @@ export const AdminServiceService = {
       Buffer.from(UpdateMemberResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): UpdateMemberResponse => UpdateMemberResponse.decode(value),
   },
-  /** Hands leadership to another voter. Answered once that one leads. */
+  /** Transfers leadership to another voter. Returns once that voter is the leader. */
   transferLeader: {
     path: "/seqsvr.v1.AdminService/TransferLeader" as const,
     requestStream: false as const,
@@ -3163,8 +3169,8 @@ export const AdminServiceService = {
     responseDeserialize: (value: Buffer): TransferLeaderResponse => TransferLeaderResponse.decode(value),
   },
   /**
-   * Puts the data of a quarantined node aside and lets it wait, in the same process, to be added as a new member with a
-   * new id and a new uuid. Answered once the old data is aside.
+   * Moves the data of a quarantined node aside, then returns. The same process then waits to be added as a new member
+   * with a new id and uuid.
    */
   rejoin: {
     path: "/seqsvr.v1.AdminService/Rejoin" as const,
@@ -3176,9 +3182,9 @@ export const AdminServiceService = {
     responseDeserialize: (value: Buffer): RejoinResponse => RejoinResponse.decode(value),
   },
   /**
-   * A copy of the whole committed state at one place in the log: first what it is, then its bytes in order. Only the
-   * leader answers, once a quorum has confirmed it: whatever was done before is in the copy. RESOURCE_EXHAUSTED while
-   * another copy is being read, UNAVAILABLE when the reader stands still.
+   * Streams a snapshot of the committed state: first its metadata, then its bytes. The leader confirms its leadership
+   * with a quorum first, so the snapshot includes all earlier changes. Fails with RESOURCE_EXHAUSTED while another
+   * snapshot is being read, and with UNAVAILABLE if the reader stalls.
    */
   saveSnapshot: {
     path: "/seqsvr.v1.AdminService/SaveSnapshot" as const,
@@ -3190,7 +3196,10 @@ export const AdminServiceService = {
       Buffer.from(SaveSnapshotResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SaveSnapshotResponse => SaveSnapshotResponse.decode(value),
   },
-  /** Raises the cluster to the newest level that the leader knows. INVALID_ARGUMENT, with their names, while somebody is behind or it is held. */
+  /**
+   * Raises the cluster level to the highest that the leader supports. Fails with INVALID_ARGUMENT if the cluster level
+   * is on hold or some nodes do not support it; the message names those nodes.
+   */
   raiseLevel: {
     path: "/seqsvr.v1.AdminService/RaiseLevel" as const,
     requestStream: false as const,
@@ -3200,7 +3209,10 @@ export const AdminServiceService = {
     responseSerialize: (value: RaiseLevelResponse): Buffer => Buffer.from(RaiseLevelResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RaiseLevelResponse => RaiseLevelResponse.decode(value),
   },
-  /** Keeps the level down, or ends that. Every store answers by itself and tells the others; nothing of it is in the log. */
+  /**
+   * Places or lifts a hold on the cluster level. Any StoreSvr accepts the call and informs the others. The hold is not
+   * stored in the Raft log.
+   */
   holdLevel: {
     path: "/seqsvr.v1.AdminService/HoldLevel" as const,
     requestStream: false as const,
@@ -3210,7 +3222,7 @@ export const AdminServiceService = {
     responseSerialize: (value: HoldLevelResponse): Buffer => Buffer.from(HoldLevelResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HoldLevelResponse => HoldLevelResponse.decode(value),
   },
-  /** Says that somebody has seen alarms of this very node, store or AllocSvr: they are gone until they happen again. */
+  /** Clears the alarms of the called node. An alarm returns if its cause recurs. */
   disarmAlarms: {
     path: "/seqsvr.v1.AdminService/DisarmAlarms" as const,
     requestStream: false as const,
@@ -3224,44 +3236,53 @@ export const AdminServiceService = {
 } as const;
 
 export interface AdminServiceServer extends UntypedServiceImplementation {
-  /** This node's own view of itself, and through it of the cluster. Never waits for a quorum. */
+  /** Returns this node's local view of itself and the cluster. Never waits for a quorum. */
   getStatus: handleUnaryCall<GetStatusRequest, GetStatusResponse>;
-  /** The StoreSvrs of the set as this node has applied them; the leader adds how far each of them is. */
+  /** Lists the StoreSvrs in this node's applied state. The leader adds their replication progress. */
   listMembers: handleUnaryCall<ListMembersRequest, ListMembersResponse>;
   /**
-   * Makes a running joiner a learner. Answered once that is committed and applied; it is promoted later, by itself when
-   * is_learner is false.
+   * Adds a running StoreSvr that is waiting to join, as a learner. Returns once the change is committed and applied.
+   * The learner is later promoted automatically unless is_learner is set.
    */
   addMember: handleUnaryCall<AddMemberRequest, AddMemberResponse>;
-  /** Makes a learner that has caught up a voter. */
+  /** Promotes a learner that has caught up to a voter. */
   promoteMember: handleUnaryCall<PromoteMemberRequest, PromoteMemberResponse>;
-  /** Takes a member out. WOULD_LOSE_QUORUM when too few of the rest are active. Its data directory never counts again. */
+  /**
+   * Removes a member. Its data directory can never be used again. Fails with WOULD_LOSE_QUORUM if too few of the
+   * remaining members are active.
+   */
   removeMember: handleUnaryCall<RemoveMemberRequest, RemoveMemberResponse>;
-  /** Changes where a member is reached. */
+  /** Changes the addresses of a member. */
   updateMember: handleUnaryCall<UpdateMemberRequest, UpdateMemberResponse>;
-  /** Hands leadership to another voter. Answered once that one leads. */
+  /** Transfers leadership to another voter. Returns once that voter is the leader. */
   transferLeader: handleUnaryCall<TransferLeaderRequest, TransferLeaderResponse>;
   /**
-   * Puts the data of a quarantined node aside and lets it wait, in the same process, to be added as a new member with a
-   * new id and a new uuid. Answered once the old data is aside.
+   * Moves the data of a quarantined node aside, then returns. The same process then waits to be added as a new member
+   * with a new id and uuid.
    */
   rejoin: handleUnaryCall<RejoinRequest, RejoinResponse>;
   /**
-   * A copy of the whole committed state at one place in the log: first what it is, then its bytes in order. Only the
-   * leader answers, once a quorum has confirmed it: whatever was done before is in the copy. RESOURCE_EXHAUSTED while
-   * another copy is being read, UNAVAILABLE when the reader stands still.
+   * Streams a snapshot of the committed state: first its metadata, then its bytes. The leader confirms its leadership
+   * with a quorum first, so the snapshot includes all earlier changes. Fails with RESOURCE_EXHAUSTED while another
+   * snapshot is being read, and with UNAVAILABLE if the reader stalls.
    */
   saveSnapshot: handleServerStreamingCall<SaveSnapshotRequest, SaveSnapshotResponse>;
-  /** Raises the cluster to the newest level that the leader knows. INVALID_ARGUMENT, with their names, while somebody is behind or it is held. */
+  /**
+   * Raises the cluster level to the highest that the leader supports. Fails with INVALID_ARGUMENT if the cluster level
+   * is on hold or some nodes do not support it; the message names those nodes.
+   */
   raiseLevel: handleUnaryCall<RaiseLevelRequest, RaiseLevelResponse>;
-  /** Keeps the level down, or ends that. Every store answers by itself and tells the others; nothing of it is in the log. */
+  /**
+   * Places or lifts a hold on the cluster level. Any StoreSvr accepts the call and informs the others. The hold is not
+   * stored in the Raft log.
+   */
   holdLevel: handleUnaryCall<HoldLevelRequest, HoldLevelResponse>;
-  /** Says that somebody has seen alarms of this very node, store or AllocSvr: they are gone until they happen again. */
+  /** Clears the alarms of the called node. An alarm returns if its cause recurs. */
   disarmAlarms: handleUnaryCall<DisarmAlarmsRequest, DisarmAlarmsResponse>;
 }
 
 export interface AdminServiceClient extends Client {
-  /** This node's own view of itself, and through it of the cluster. Never waits for a quorum. */
+  /** Returns this node's local view of itself and the cluster. Never waits for a quorum. */
   getStatus(
     request: GetStatusRequest,
     callback: (error: ServiceError | null, response: GetStatusResponse) => void,
@@ -3277,7 +3298,7 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetStatusResponse) => void,
   ): ClientUnaryCall;
-  /** The StoreSvrs of the set as this node has applied them; the leader adds how far each of them is. */
+  /** Lists the StoreSvrs in this node's applied state. The leader adds their replication progress. */
   listMembers(
     request: ListMembersRequest,
     callback: (error: ServiceError | null, response: ListMembersResponse) => void,
@@ -3294,8 +3315,8 @@ export interface AdminServiceClient extends Client {
     callback: (error: ServiceError | null, response: ListMembersResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Makes a running joiner a learner. Answered once that is committed and applied; it is promoted later, by itself when
-   * is_learner is false.
+   * Adds a running StoreSvr that is waiting to join, as a learner. Returns once the change is committed and applied.
+   * The learner is later promoted automatically unless is_learner is set.
    */
   addMember(
     request: AddMemberRequest,
@@ -3312,7 +3333,7 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: AddMemberResponse) => void,
   ): ClientUnaryCall;
-  /** Makes a learner that has caught up a voter. */
+  /** Promotes a learner that has caught up to a voter. */
   promoteMember(
     request: PromoteMemberRequest,
     callback: (error: ServiceError | null, response: PromoteMemberResponse) => void,
@@ -3328,7 +3349,10 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: PromoteMemberResponse) => void,
   ): ClientUnaryCall;
-  /** Takes a member out. WOULD_LOSE_QUORUM when too few of the rest are active. Its data directory never counts again. */
+  /**
+   * Removes a member. Its data directory can never be used again. Fails with WOULD_LOSE_QUORUM if too few of the
+   * remaining members are active.
+   */
   removeMember(
     request: RemoveMemberRequest,
     callback: (error: ServiceError | null, response: RemoveMemberResponse) => void,
@@ -3344,7 +3368,7 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RemoveMemberResponse) => void,
   ): ClientUnaryCall;
-  /** Changes where a member is reached. */
+  /** Changes the addresses of a member. */
   updateMember(
     request: UpdateMemberRequest,
     callback: (error: ServiceError | null, response: UpdateMemberResponse) => void,
@@ -3360,7 +3384,7 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: UpdateMemberResponse) => void,
   ): ClientUnaryCall;
-  /** Hands leadership to another voter. Answered once that one leads. */
+  /** Transfers leadership to another voter. Returns once that voter is the leader. */
   transferLeader(
     request: TransferLeaderRequest,
     callback: (error: ServiceError | null, response: TransferLeaderResponse) => void,
@@ -3377,8 +3401,8 @@ export interface AdminServiceClient extends Client {
     callback: (error: ServiceError | null, response: TransferLeaderResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Puts the data of a quarantined node aside and lets it wait, in the same process, to be added as a new member with a
-   * new id and a new uuid. Answered once the old data is aside.
+   * Moves the data of a quarantined node aside, then returns. The same process then waits to be added as a new member
+   * with a new id and uuid.
    */
   rejoin(
     request: RejoinRequest,
@@ -3396,9 +3420,9 @@ export interface AdminServiceClient extends Client {
     callback: (error: ServiceError | null, response: RejoinResponse) => void,
   ): ClientUnaryCall;
   /**
-   * A copy of the whole committed state at one place in the log: first what it is, then its bytes in order. Only the
-   * leader answers, once a quorum has confirmed it: whatever was done before is in the copy. RESOURCE_EXHAUSTED while
-   * another copy is being read, UNAVAILABLE when the reader stands still.
+   * Streams a snapshot of the committed state: first its metadata, then its bytes. The leader confirms its leadership
+   * with a quorum first, so the snapshot includes all earlier changes. Fails with RESOURCE_EXHAUSTED while another
+   * snapshot is being read, and with UNAVAILABLE if the reader stalls.
    */
   saveSnapshot(
     request: SaveSnapshotRequest,
@@ -3409,7 +3433,10 @@ export interface AdminServiceClient extends Client {
     metadata?: Metadata,
     options?: Partial<CallOptions>,
   ): ClientReadableStream<SaveSnapshotResponse>;
-  /** Raises the cluster to the newest level that the leader knows. INVALID_ARGUMENT, with their names, while somebody is behind or it is held. */
+  /**
+   * Raises the cluster level to the highest that the leader supports. Fails with INVALID_ARGUMENT if the cluster level
+   * is on hold or some nodes do not support it; the message names those nodes.
+   */
   raiseLevel(
     request: RaiseLevelRequest,
     callback: (error: ServiceError | null, response: RaiseLevelResponse) => void,
@@ -3425,7 +3452,10 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RaiseLevelResponse) => void,
   ): ClientUnaryCall;
-  /** Keeps the level down, or ends that. Every store answers by itself and tells the others; nothing of it is in the log. */
+  /**
+   * Places or lifts a hold on the cluster level. Any StoreSvr accepts the call and informs the others. The hold is not
+   * stored in the Raft log.
+   */
   holdLevel(
     request: HoldLevelRequest,
     callback: (error: ServiceError | null, response: HoldLevelResponse) => void,
@@ -3441,7 +3471,7 @@ export interface AdminServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: HoldLevelResponse) => void,
   ): ClientUnaryCall;
-  /** Says that somebody has seen alarms of this very node, store or AllocSvr: they are gone until they happen again. */
+  /** Clears the alarms of the called node. An alarm returns if its cause recurs. */
   disarmAlarms(
     request: DisarmAlarmsRequest,
     callback: (error: ServiceError | null, response: DisarmAlarmsResponse) => void,

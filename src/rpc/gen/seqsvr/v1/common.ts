@@ -7,126 +7,132 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 
-/** The version of a routing table. Compared as (generation, value): a restored cluster is always newer than the old one. */
+/**
+ * The version of a routing table. Versions compare as (generation, value), so the tables of a restored cluster are
+ * always newer than those of the original.
+ */
 export interface Version {
   /** Unix seconds of the bootstrap, restore or forced recovery that began this history. 0: the sender has no table. */
   generation: bigint;
-  /** Grows by 1 with each committed change within the generation. 0: none yet. */
+  /** Increases by 1 with each committed change within the generation. 0: no change yet. */
   value: bigint;
 }
 
-/** The uid range of a set and how it is cut into sections. Fixed when the set is made. */
+/** The uid range of a set and its division into sections. Fixed when the set is created. */
 export interface Geometry {
   /** First uid of the set, inclusive. */
   firstUid: bigint;
   /** Last uid of the set, inclusive. */
   lastUid: bigint;
-  /** Neighbouring uids that share one max_seq. Never 0. */
+  /** The number of consecutive uids that share one max_seq. Never 0. */
   uidsPerSection: number;
 }
 
-/** Who serves what: the whole map from section to AllocSvr. */
+/** Maps every section of a set to the AllocSvr that owns it. */
 export interface RoutingTable {
   /** The version of this table; the receiver drops a table that is not newer than its own. */
   version?:
     | Version
     | undefined;
-  /** The set that the table is about. Never absent. */
+  /** The set's uid range and sections. Never absent. */
   geometry?:
     | Geometry
     | undefined;
-  /** The AllocSvrs that `runs` point to. */
+  /** The AllocSvrs that `runs` refers to. */
   allocs: AllocEndpoint[];
-  /** Side by side from section 0 to the last; together they cover the set exactly once. */
+  /** Consecutive ranges, starting at section 0, that cover every section exactly once. */
   runs: SectionRun[];
-  /** The StoreSvrs of the set, for tools and for callers that have no AllocSvr to ask. */
+  /** The StoreSvrs of the set, for tools and for clients that cannot reach an AllocSvr. */
   stores: StoreEndpoint[];
   /**
-   * The cluster that the table is of, 32 hex digits. Empty: the sender is 0.1.0. A caller that knows it sends it with every call, in the
-   * header `seqsvr-cluster`: a node of another cluster then refuses the call.
+   * The cluster id, 32 hex digits. Empty if the sender runs 0.1.0. A client should send it with every call in the
+   * header `seqsvr-cluster`, so that a node of another cluster rejects the call.
    */
   clusterId: string;
-  /** The clusters that this one was restored from, newest first: who knows one of them goes on here. */
+  /** The clusters that this one was restored from, newest first. Their clients may continue with this cluster. */
   formerClusterIds: string[];
 }
 
 /** An AllocSvr that clients dial. */
 export interface AllocEndpoint {
-  /** Its name, unique within the set. */
+  /** The AllocSvr's name, unique within the set. */
   id: string;
   /** host:port of its client-facing listener. */
   address: string;
-  /** Its failure domain. Empty: none was configured. */
+  /** The AllocSvr's failure domain. Empty: none was configured. */
   zone: string;
 }
 
 /** A StoreSvr that tools and AllocSvrs dial. */
 export interface StoreEndpoint {
-  /** Its Raft node id. Never 0. */
+  /** The Raft node id. Never 0. */
   id: number;
-  /** Its name in the configuration. */
+  /** The node's name in the configuration. */
   name: string;
-  /** host:port of its store API. */
+  /** host:port of the store API. */
   address: string;
 }
 
-/** Neighbouring sections with one owner and one epoch. */
+/** A range of sections with the same owner and epoch. */
 export interface SectionRun {
-  /** How many sections. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The owner: 1 + its index in RoutingTable.allocs. 0: nobody owns them now. */
+  /** 1 + the owner's index in RoutingTable.allocs. 0: no owner. */
   alloc: number;
-  /** Counts the owners of these sections. 0: never owned. */
+  /** Increases with each change of owner. 0: never owned. */
   epoch: bigint;
 }
 
-/** What changed from one table to a newer one: small where the table is large. */
+/** The difference between two routing tables, sent instead of a large table. */
 export interface RoutingDelta {
-  /** The table that it changes; the receiver has exactly this one, or drops the delta. Never absent. */
+  /** The version that the delta applies to. A receiver with any other version drops the delta. Never absent. */
   basedOn?:
     | Version
     | undefined;
-  /** The version that it makes. Never absent. */
+  /** The resulting version. Never absent. */
   version?:
     | Version
     | undefined;
-  /** AllocSvrs that are new or have changed, by id. */
+  /** New and changed AllocSvrs, sorted by id. */
   allocs: AllocEndpoint[];
-  /** Ids of AllocSvrs that are gone. */
+  /** The ids of removed AllocSvrs. */
   goneAllocIds: string[];
-  /** Sections that have changed, in section order; the others stay. */
+  /** The changed ranges, in section order. */
   runs: ChangedRun[];
-  /** True: `stores` replaces those of the table. */
+  /** If true, `stores` replaces the table's list of StoreSvrs. */
   hasStores: boolean;
-  /** Every StoreSvr of the set, when has_stores. */
+  /** All StoreSvrs of the set, if has_stores is true. */
   stores: StoreEndpoint[];
 }
 
-/** Neighbouring sections that changed, with one owner and one epoch now. */
+/** A range of changed sections with the same new owner and epoch. */
 export interface ChangedRun {
-  /** Sections between the end of the run before (or section 0) and the first of these. */
+  /** The number of unchanged sections since the end of the previous range, or since section 0. */
   skipped: number;
-  /** How many sections. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The owner: 1 + its index among the AllocSvrs of the new table, which lie in id order. 0: nobody owns them now. */
+  /** 1 + the owner's index among the new table's AllocSvrs, which are sorted by id. 0: no owner. */
   alloc: number;
-  /** Counts the owners of these sections. */
+  /** Increases with each change of owner. */
   epoch: bigint;
 }
 
-/** All sets that a client can reach from any of them. Every set keeps a copy; one home set decides. */
+/**
+ * Lists all sets, so that a client can reach every set from any of them. Each set keeps a copy; changes are made in the
+ * home set.
+ */
 export interface SetMap {
-  /** Grows by 1 with each change. 0: there is only the set that answers. */
+  /** Increases by 1 with each change. 0: the responding set is the only one. */
   version: bigint;
-  /** In uid order; ranges never overlap and never move. */
+  /** The sets in uid order. Their ranges never overlap and never move. */
   sets: SetEntry[];
-  /** The name of the set that decides on changes. */
+  /** The name of the home set. */
   home: string;
 }
 
 /** One set: a uid range with its own StoreSvrs and AllocSvrs. */
 export interface SetEntry {
-  /** Its name, unique in the map. */
+  /** The set's name, unique in the map. */
   name: string;
   /** First uid, inclusive. */
   firstUid: bigint;
@@ -134,32 +140,35 @@ export interface SetEntry {
   lastUid: bigint;
   /** host:port of some of its nodes, at least one. */
   seeds: string[];
-  /** The cluster that serves it, 32 hex digits. */
+  /** The id of the cluster that serves the set, 32 hex digits. */
   clusterId: string;
 }
 
 /**
- * Rides in the trailer `seqsvr-error-bin` of every error that this system makes, and in the items of a batch.
- * An error without it came from gRPC itself or from something in between, and says nothing about what was done.
+ * Sent in the trailer `seqsvr-error-bin` of every seqsvr error, and in the failed items of a batch. An error without it
+ * came from gRPC or a proxy, and the operation may or may not have happened.
  */
 export interface ErrorDetail {
   /** One of the codes in docs/errors.md, such as NOT_OWNER. */
   code: string;
   /** True: the operation certainly did not happen. */
   definite: boolean;
-  /** Milliseconds after which a retry makes sense. 0: no advice. */
+  /** How long to wait before retrying. 0: no advice. */
   retryAfterMs: number;
-  /** Where to go instead (NOT_OWNER: the owner; NOT_LEADER: the leader). Empty: unknown. */
+  /** The id of the node to call instead: the owner for NOT_OWNER, the leader for NOT_LEADER. Empty: unknown. */
   redirectId: string;
-  /** host:port of the one to go to. Empty: unknown. */
+  /** host:port of the node to call instead. Empty: unknown. */
   redirectAddress: string;
-  /** The answering node's table version, so that the caller knows whose map is older. Absent: it has none. */
+  /** The responding node's routing version, which shows whose table is older. Absent: it has no table. */
   routingVersion?:
     | Version
     | undefined;
-  /** The human sentence: value and rule. */
+  /** A human-readable description. */
   message: string;
-  /** `cluster` or `node`: the call was meant for another one than this, which is as good as no answer. Absent: it was not. */
+  /**
+   * `cluster` or `node` if the call was intended for another cluster or node. The caller should then treat this address
+   * as unreachable.
+   */
   misdirected?:
     | string
     | undefined;

@@ -19,22 +19,22 @@ import {
 } from "@grpc/grpc-js";
 
 export interface PullRequest {
-  /** The AllocSvr that is to have them. */
+  /** The successor's id. */
   allocId: string;
-  /** Its run, 32 hex digits. */
+  /** The successor's incarnation, 32 hex digits. */
   incarnation: string;
-  /** What it wants, at most 10,000. */
+  /** The requested sections, at most 10,000. */
   sections: PulledSection[];
 }
 
 export interface PulledSection {
   /** The section, counted from 0 within the set. */
   section: number;
-  /** The epoch whose counters are wanted: that of the callee. */
+  /** The epoch in which the called AllocSvr owns or owned the section. */
   epoch: bigint;
   /**
-   * Pages that the caller has already from a stream that broke off; only meaningful once the section is sealed. The callee may
-   * send them again.
+   * Pages that the caller already received on an interrupted stream. They count only once the section is sealed, and
+   * the sender may still send them again.
    */
   pages: PageHash[];
 }
@@ -42,16 +42,16 @@ export interface PulledSection {
 export interface PageHash {
   /** The page, counted from 0 within the section. */
   page: number;
-  /** SHA-256 of it, 32 bytes. */
+  /** SHA-256 of the page, 32 bytes. */
   hash: Buffer;
 }
 
 export interface PullResponse {
-  /** In any order; one about a later state of a page replaces an earlier one. */
+  /** Pages in any order. A later copy of a page replaces an earlier one. */
   pages: CounterPage[];
-  /** Sections that are through: sealed, and nothing more comes of them. */
+  /** Sections that are sealed and completely sent. */
   sealed: SealedSection[];
-  /** Sections that the callee cannot hand over: not its own, or given up. Nothing more comes of them. */
+  /** Sections that the sender does not own or has abandoned. No more data follows for them. */
   refused: number[];
 }
 
@@ -60,7 +60,7 @@ export interface CounterPage {
   section: number;
   /** The page, counted from 0 within the section. */
   page: number;
-  /** Its counters: for each slot the distance from the section's default as the shortest varint, trailing zeros left out. */
+  /** For each slot, the counter's distance from default_seq as a minimal varint. Trailing zeros are omitted. */
   counters: Buffer;
 }
 
@@ -69,11 +69,11 @@ export interface SealedSection {
   section: number;
   /** The epoch that ends. */
   epoch: bigint;
-  /** curSeq of every uid that no page says otherwise. */
+  /** The counter of every uid that no page covers. */
   defaultSeq: bigint;
   /** The highest counter. */
   trueMax: bigint;
-  /** SHA-256 of the counters, 32 bytes. Empty: no page was ever touched; every uid stands at true_max. */
+  /** SHA-256 of the counters, 32 bytes. Empty if no page was ever used, in which case every counter equals true_max. */
   digest: Buffer;
 }
 
@@ -526,9 +526,10 @@ export const SealedSection: MessageFns<SealedSection> = {
 export type HandoffServiceService = typeof HandoffServiceService;
 export const HandoffServiceService = {
   /**
-   * Copies the counters of sections that leave the callee. While it still serves them it sends what there is; once that is
-   * through it seals them, sends what changed meanwhile, and ends each section with the digest that it commits.
-   * Sections that were sealed before, also by a former run of the callee that left a file, are sent at once.
+   * Streams the counters of sections that are leaving the called AllocSvr. The owner first sends its counters while it
+   * keeps serving. It then seals the sections, sends the pages that changed meanwhile, and ends each section with the
+   * digest that it commits. Sections that are already sealed, including those that an earlier incarnation saved to a
+   * file, are sent immediately.
    */
   pull: {
     path: "/seqsvr.v1.HandoffService/Pull" as const,
@@ -543,18 +544,20 @@ export const HandoffServiceService = {
 
 export interface HandoffServiceServer extends UntypedServiceImplementation {
   /**
-   * Copies the counters of sections that leave the callee. While it still serves them it sends what there is; once that is
-   * through it seals them, sends what changed meanwhile, and ends each section with the digest that it commits.
-   * Sections that were sealed before, also by a former run of the callee that left a file, are sent at once.
+   * Streams the counters of sections that are leaving the called AllocSvr. The owner first sends its counters while it
+   * keeps serving. It then seals the sections, sends the pages that changed meanwhile, and ends each section with the
+   * digest that it commits. Sections that are already sealed, including those that an earlier incarnation saved to a
+   * file, are sent immediately.
    */
   pull: handleServerStreamingCall<PullRequest, PullResponse>;
 }
 
 export interface HandoffServiceClient extends Client {
   /**
-   * Copies the counters of sections that leave the callee. While it still serves them it sends what there is; once that is
-   * through it seals them, sends what changed meanwhile, and ends each section with the digest that it commits.
-   * Sections that were sealed before, also by a former run of the callee that left a file, are sent at once.
+   * Streams the counters of sections that are leaving the called AllocSvr. The owner first sends its counters while it
+   * keeps serving. It then seals the sections, sends the pages that changed meanwhile, and ends each section with the
+   * digest that it commits. Sections that are already sealed, including those that an earlier incarnation saved to a
+   * file, are sent immediately.
    */
   pull(request: PullRequest, options?: Partial<CallOptions>): ClientReadableStream<PullResponse>;
   pull(request: PullRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<PullResponse>;

@@ -9,64 +9,64 @@ import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { Geometry, SetMap, Version } from "./common.js";
 import { LeaseTerms, Raise, ReleasedRun } from "./store.js";
 
-/** One entry of the Raft log. A command that a node does not know stops that node: skipping it would fork the state. */
+/** One entry of the Raft log. A node stops at an unknown command, because skipping it would fork the state. */
 export interface Command {
   command?:
     | //
-    /** Founds the cluster. */
+    /** Bootstraps the cluster. */
     { $case: "init"; value: InitCommand }
     | //
-    /** Ties a node id to a data directory. */
+    /** Binds a node id to a data directory. */
     { $case: "member"; value: MemberCommand }
     | //
-    /** Makes an incarnation known. */
+    /** Registers an incarnation. */
     { $case: "register"; value: RegisterCommand }
     | //
-    /** Gives sections to owners. */
+    /** Assigns sections to owners. */
     { $case: "assign"; value: AssignCommand }
     | //
-    /** Lifts max_seq. */
+    /** Raises max_seq. */
     { $case: "raise"; value: RaiseCommand }
     | //
-    /** Asks owners to let sections go. */
+    /** Asks owners to hand off sections. */
     { $case: "planMove"; value: PlanMoveCommand }
     | //
-    /** Takes sections back from their owner. */
+    /** Releases sections from their owner. */
     { $case: "release"; value: ReleaseCommand }
     | //
-    /** Marks an AllocSvr as one that is about to stop. */
+    /** Marks an AllocSvr as draining. */
     { $case: "drain"; value: DrainCommand }
     | //
-    /** Takes that mark away. */
+    /** Cancels a drain. */
     { $case: "resume"; value: ResumeCommand }
     | //
-    /** Says that a run has ended. */
+    /** Records that an incarnation has exited. */
     { $case: "reportDeath"; value: ReportDeathCommand }
     | //
-    /** Takes an AllocSvr out of the set. */
+    /** Removes an AllocSvr from the set. */
     { $case: "removeAlloc"; value: RemoveAllocCommand }
     | //
     /** Changes the placement policy. */
     { $case: "setPolicy"; value: SetPolicyCommand }
     | //
-    /** Changes the lease. */
+    /** Changes the lease terms. */
     { $case: "setLease"; value: SetLeaseCommand }
     | //
-    /** Lets the wait follow a lease that was lowered. */
+    /** Shortens the arbiter's wait after the lease was shortened. */
     { $case: "settleWait"; value: SettleWaitCommand }
     | //
     /** Changes the set map. */
     { $case: "setSets"; value: SetSetsCommand }
     | //
-    /** Keeps sections where they are when others are spread. */
+    /** Excludes sections from rebalancing. */
     { $case: "pin"; value: PinCommand }
     | //
-    /** Raises the level of the cluster. Programs of level 0 do not know it. */
+    /** Raises the cluster level. Releases that support only cluster level 0 do not know this command. */
     { $case: "raiseLevel"; value: RaiseLevelCommand }
     | undefined;
 }
 
-/** The first command of a cluster; refused ever after. */
+/** The first command of a cluster. Any later one is rejected. */
 export interface InitCommand {
   /** The cluster's id, 32 hex digits. */
   clusterId: string;
@@ -76,19 +76,19 @@ export interface InitCommand {
   geometry?:
     | Geometry
     | undefined;
-  /** The lease arithmetic to begin with. Never absent. */
+  /** The initial lease terms. Never absent. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** How far one raise lifts max_seq by default; also the first window of every grant. Never 0. */
+  /** The default size of a raise, and the size of a new owner's first window. Never 0. */
   raiseBy: bigint;
-  /** Every member, each with the data directory that speaks for it from now on. */
+  /** The initial members, each bound to its data directory. */
   members: MemberCommand[];
-  /** The level that the cluster begins at: one that all founders know. */
+  /** The initial cluster level, which all initial members support. */
   level: number;
 }
 
-/** Ties a Raft node id to the data directory that speaks for it. Refused when the id is tied to another one. */
+/** Binds a Raft node id to a data directory. Rejected if the id is bound to another directory. */
 export interface MemberCommand {
   /** The Raft node id. Never 0. */
   id: number;
@@ -98,37 +98,37 @@ export interface MemberCommand {
   nodeUuid: string;
   /** host:port that other StoreSvrs dial. */
   peerAddress: string;
-  /** host:port of its store API. */
+  /** host:port of the store API. */
   address: string;
 }
 
 /**
- * What an entry that changes the members of the Raft group says to the state machine. Such an entry without it leaves a
- * joint configuration: members that were leaving are gone then.
+ * The state machine's part of a Raft configuration change. A configuration change without it leaves a joint
+ * configuration, which removes the leaving members.
  */
 export interface MembershipChange {
   change?:
     | //
-    /** A learner comes. */
+    /** Adds a learner. */
     { $case: "add"; value: AddMember }
     | //
-    /** A learner becomes a voter. */
+    /** Promotes a learner to a voter. */
     { $case: "promote"; value: PromoteMember }
     | //
-    /** A member goes. */
+    /** Removes a member. */
     { $case: "remove"; value: RemoveMember }
     | //
-    /** A learner becomes a voter and a voter begins to leave, in one step. */
+    /** Promotes a learner and starts removing a voter, in one step. */
     { $case: "replace"; value: ReplaceMember }
     | undefined;
 }
 
 export interface AddMember {
-  /** Never absent. */
+  /** The new member. Never absent. */
   member?:
     | MemberCommand
     | undefined;
-  /** True: the leader makes it a voter once it has caught up. */
+  /** If true, the leader promotes the learner once it has caught up. */
   wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. 0: none. */
   replacesId: number;
@@ -154,15 +154,18 @@ export interface ReplaceMember {
 export interface RegisterCommand {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
   /** host:port that clients dial. */
   address: string;
-  /** Its failure domain. Empty: none was configured. */
+  /** The AllocSvr's failure domain. Empty: none was configured. */
   zone: string;
 }
 
-/** Gives sections to owners. Refused unless arbiter_term is the entry's own term and based_on is the current version. */
+/**
+ * Assigns sections to owners. Rejected unless arbiter_term is the entry's term and based_on is the current routing
+ * version (allocation rule 5).
+ */
 export interface AssignCommand {
   /** The Raft term in which the arbiter decided. Never 0. */
   arbiterTerm: bigint;
@@ -170,35 +173,35 @@ export interface AssignCommand {
   basedOn?:
     | Version
     | undefined;
-  /** Who gets what. A section appears once at most. */
+  /** The ranges and their new owners. A section appears at most once. */
   runs: AssignedRun[];
-  /** Why, for the audit trail. */
+  /** The reason, for the audit trail. */
   reason: string;
-  /** When it was decided by the leader's wall clock, in ms since 1970. For people only. */
+  /** The time of the decision, in Unix ms on the leader's clock. Informational only. */
   atUnixMs: bigint;
 }
 
 export interface AssignedRun {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** How many sections. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The new owner: it must be the AllocSvr's newest incarnation. */
+  /** The new owner's id. */
   allocId: string;
-  /** The new owner's run, 32 hex digits. */
+  /** The new owner's incarnation, 32 hex digits. It must be that AllocSvr's newest. */
   incarnation: string;
 }
 
 export interface RaiseCommand {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** What to lift; each is taken or refused by itself. */
+  /** The raises. Each is accepted or rejected independently. */
   raises: Raise[];
 }
 
-/** Marks sections as wanted by another AllocSvr; the owner will release them. Same guards as AssignCommand. */
+/** Names the successors of sections, which prompts their owners to release them. Checked like AssignCommand. */
 export interface PlanMoveCommand {
   /** The Raft term in which the arbiter decided. Never 0. */
   arbiterTerm: bigint;
@@ -206,187 +209,193 @@ export interface PlanMoveCommand {
   basedOn?:
     | Version
     | undefined;
-  /** Who is to get what. */
+  /** The ranges and their successors. */
   runs: AssignedRun[];
-  /** Why, for the audit trail. */
+  /** The reason, for the audit trail. */
   reason: string;
-  /** When it was decided by the leader's wall clock, in ms since 1970. For people only. */
+  /** The time of the decision, in Unix ms on the leader's clock. Informational only. */
   atUnixMs: bigint;
 }
 
 export interface ReleaseCommand {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** The generation of the table that the owner served by; another one is refused. */
+  /** The generation of the owner's routing table. The release is rejected unless it is the current one. */
   generation: bigint;
-  /** What is given back; each run is taken or refused by itself. */
+  /** The released ranges. Each is accepted or rejected independently. */
   releases: ReleasedRun[];
 }
 
-/** A run that is about to stop: it keeps what it has until it releases it, and gets nothing more. */
+/** Marks an incarnation as draining. It keeps its sections until it releases them, and receives no new ones. */
 export interface DrainCommand {
-  /** The AllocSvr. */
+  /** The AllocSvr's name. */
   allocId: string;
-  /** Its newest run, 32 hex digits. */
+  /** The AllocSvr's newest incarnation, 32 hex digits. */
   incarnation: string;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** The newest run may be given sections again. */
+/** Cancels a drain, so that the AllocSvr's newest incarnation may receive sections again. */
 export interface ResumeCommand {
-  /** The AllocSvr. */
+  /** The AllocSvr's name. */
   allocId: string;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** The process of a run has ended, as its own parent saw: nothing of it has to be waited for. */
+/** Records that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. */
 export interface ReportDeathCommand {
-  /** The AllocSvr. */
+  /** The AllocSvr's name. */
   allocId: string;
-  /** The run that ended, 32 hex digits. */
+  /** The incarnation that exited, 32 hex digits. */
   incarnation: string;
-  /** Who saw it and how it ended, for the audit trail. */
+  /** The reporter and the cause of the exit, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** Takes an AllocSvr out of the set until it registers anew; its lease is waited out. */
+/** Removes an AllocSvr from the set until it registers again. The arbiter still waits for its lease to expire. */
 export interface RemoveAllocCommand {
-  /** The AllocSvr. */
+  /** The AllocSvr's name. */
   allocId: string;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** Where sections are placed, and when nothing is moved. */
+/** Controls where the arbiter places sections and when it may move them. */
 export interface Policy {
   /** balanced or primary-standby. */
   placement: string;
-  /** AllocSvrs that idle until they are needed; only with primary-standby. */
+  /** AllocSvrs that stay idle until they are needed. Used only with primary-standby. */
   standbys: string[];
-  /** True: the arbiter decides nothing by itself. */
+  /** If true, the arbiter makes no automatic decisions. */
   isPaused: boolean;
-  /** Sections on their way by planned moves at the same time. Never 0. */
+  /** The maximum number of sections in concurrent planned moves. Never 0. */
   movesInFlightMax: number;
-  /** When more than this share of the AllocSvrs is silent, in percent, nothing moves. 100: never. */
+  /** No sections move while more than this percentage of the AllocSvrs is silent. 100 disables this guard. */
   silentShareMaxPercent: number;
 }
 
 export interface SetPolicyCommand {
-  /** Never absent. */
+  /** The new policy. Never absent. */
   policy?:
     | Policy
     | undefined;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
 export interface SetLeaseCommand {
-  /** The new arithmetic; its wait_ms is not looked at. Never absent. */
+  /** The new lease terms; wait_ms is ignored. Never absent. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** Refused unless arbiter_term is the entry's own term: one leader has waited one former wait since the lease was lowered. */
+/**
+ * Shortens the arbiter's wait to match a shortened lease, after one leader has waited for the whole previous wait
+ * (allocation rule 23). Rejected unless arbiter_term is the entry's term.
+ */
 export interface SettleWaitCommand {
   /** The Raft term of the leader that waited. Never 0. */
   arbiterTerm: bigint;
-  /** Which lease it waited for: refused when it was changed again meanwhile. */
+  /** The lease change that the leader waited for. The command is rejected if the lease has changed again. */
   leaseNumber: bigint;
 }
 
-/** Compare-and-set: refused unless the map that is there has the version it is based on. */
+/** Replaces the set map by compare-and-set on its version. */
 export interface SetSetsCommand {
-  /** The version that it is based on. 0: there is none yet. */
+  /** The expected version of the current map. 0: there is no map yet. */
   basedOn: bigint;
   /** The new map. Never absent. */
   sets?:
     | SetMap
     | undefined;
-  /** True: a copy of what the home set decided; any newer version is taken. */
+  /** If true, the map is a copy from the home set, and any newer version is accepted. */
   isCopy: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** The arbiter does not move these sections to spread the load, or does again. */
+/** Pins or unpins sections. The arbiter does not rebalance pinned sections. */
 export interface PinCommand {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** How many sections. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** False: they may be moved again. */
+  /** True pins the sections; false unpins them. */
   isPinned: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** From this entry on the log and the state may have what that level brings. Refused unless it is higher than the present one. */
+/**
+ * Enables the features of a cluster level in the log and the state from this entry on. Rejected unless it is higher
+ * than the current cluster level.
+ */
 export interface RaiseLevelCommand {
-  /** Never 0. */
+  /** The new cluster level. Never 0. */
   level: number;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
-  /** When, in ms since 1970. For people only. */
+  /** The time of the request, in Unix ms. Informational only. */
   atUnixMs: bigint;
 }
 
-/** Neighbouring sections, as stored. One record holds one block of sections, run by run. */
+/** The stored form of one block of consecutive sections. */
 export interface SectionBlock {
-  /** Side by side from the first section of the block to its last. */
+  /** Consecutive ranges that cover the block. */
   runs: SectionRecord[];
 }
 
 export interface SectionRecord {
-  /** How many sections. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** Empty: nobody owns them. */
+  /** The owner. Empty: no owner. */
   allocId: string;
-  /** The owner's run, 32 hex digits. Empty: nobody owns them. */
+  /** The owner's incarnation, 32 hex digits. Empty: no owner. */
   incarnation: string;
-  /** Counts the owners of these sections. 0: never owned. */
+  /** Increases with each change of owner. 0: never owned. */
   epoch: bigint;
-  /** Whatever former epochs handed out lies at or below it. */
+  /** All numbers of earlier epochs are at or below this value. */
   base: bigint;
   /** The committed ceiling: base <= max_seq. */
   maxSeq: bigint;
-  /** Where a planned move takes them. Empty: no move is planned. */
+  /** The successor in a planned move. Empty: no move is planned. */
   nextAllocId: string;
-  /** The run of the next owner, 32 hex digits. Empty: no move is planned. */
+  /** The successor's incarnation, 32 hex digits. Empty: no move is planned. */
   nextIncarnation: string;
   /** The epoch whose counters may be installed. 0: none. */
   handoffEpoch: bigint;
-  /** SHA-256 of these counters. Empty: there are none. */
+  /** SHA-256 of the handoff counters. Empty: no handoff. */
   handoffDigest: Buffer;
-  /** The AllocSvr that has them. Empty: there are none. */
+  /** The AllocSvr that holds the handoff counters. Empty: no handoff. */
   handoffAllocId: string;
-  /** Whoever owns them, they are not moved to spread the load. */
+  /** If true, the sections are excluded from rebalancing, regardless of their owner. */
   isPinned: boolean;
 }
 
-/** A member as stored. Its first five fields are those of MemberCommand. */
+/** The stored form of a member. The first five fields match MemberCommand. */
 export interface MemberRecord {
   /** The Raft node id. Never 0. */
   id: number;
@@ -396,60 +405,60 @@ export interface MemberRecord {
   nodeUuid: string;
   /** host:port that other StoreSvrs dial. */
   peerAddress: string;
-  /** host:port of its store API. */
+  /** host:port of the store API. */
   address: string;
-  /** A learner that the leader makes a voter once it has caught up. */
+  /** True for a learner that the leader promotes once it has caught up. */
   wantsVote: boolean;
   /** The member that leaves when this one becomes a voter. 0: none. */
   replacesId: number;
-  /** A voter until the joint configuration is left. */
+  /** True for a member that votes only until the joint configuration ends. */
   isLeaving: boolean;
 }
 
-/** Former members: their data directories never count again, and their ids are never given anew. */
+/** Removed members. Their data directories and ids can never be used again. */
 export interface RemovedRecord {
-  /** The last ones, oldest first. */
+  /** The most recently removed members, oldest first. */
   members: RemovedMember[];
 }
 
 export interface RemovedMember {
-  /** Its Raft node id. Never 0. */
+  /** The Raft node id. Never 0. */
   id: number;
   /** The identity of its data directory, 32 hex digits. */
   nodeUuid: string;
 }
 
-/** The whole state as its records, for a member that needs what the log no longer has. */
+/** All records of the state, for a member that needs entries that were compacted. */
 export interface StateSnapshot {
-  /** In key order, each key once. */
+  /** The records, sorted by their unique keys. */
   records: StateRecord[];
 }
 
 export interface StateRecord {
-  /** As on disk. */
+  /** The key as stored on disk. */
   key: string;
-  /** As on disk. */
+  /** The value as stored on disk. */
   value: Buffer;
 }
 
 export interface AllocRecord {
   /** The AllocSvr's name, unique within the set. */
   id: string;
-  /** Its newest run, 32 hex digits. */
+  /** The AllocSvr's newest incarnation, 32 hex digits. */
   incarnation: string;
   /** host:port that clients dial. */
   address: string;
-  /** Its failure domain. Empty: none was configured. */
+  /** The AllocSvr's failure domain. Empty: none was configured. */
   zone: string;
-  /** Superseded runs, newest first; only the last few. */
+  /** The last few superseded incarnations, newest first. */
   former: string[];
-  /** joined, draining (it gets no further sections) or gone. */
+  /** joined, draining (receives no new sections) or gone. */
   state: string;
-  /** Runs that were reported dead, newest first; only the last few. */
+  /** The last few incarnations that were reported dead, newest first. */
   dead: string[];
 }
 
-/** Everything of the state but its sections, AllocSvrs and members. */
+/** The state apart from sections, AllocSvrs and members. */
 export interface ClusterRecord {
   /** The cluster's id, 32 hex digits. */
   clusterId: string;
@@ -461,53 +470,56 @@ export interface ClusterRecord {
   geometry?:
     | Geometry
     | undefined;
-  /** The committed lease arithmetic. Never absent. */
+  /** The committed lease terms. Never absent. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** How far one raise lifts max_seq by default. Never 0. */
+  /** The default size of a raise. Never 0. */
   raiseBy: bigint;
-  /** Where sections are placed. Never absent. */
+  /** The placement policy. Never absent. */
   policy?:
     | Policy
     | undefined;
-  /** Absent: there is only this set. */
+  /** The set map. Absent: there is only this set. */
   sets?:
     | SetMap
     | undefined;
-  /** Decisions that were ever made: the number of the next one in the audit trail is one more. */
+  /** The number of audit records ever written. */
   auditCount: bigint;
-  /** How often the lease was changed. */
+  /** The number of lease changes so far. */
   leaseNumber: bigint;
 }
 
-/** The level of the cluster. There is no such record at level 0, and a store that does not know the record does not take the state. */
+/**
+ * The cluster level. The record is omitted at cluster level 0. A StoreSvr that does not know this record rejects the
+ * state.
+ */
 export interface LevelRecord {
-  /** Never 0. */
+  /** The cluster level. Never 0. */
   level: number;
 }
 
-/** The clusters that this one was restored from. From level 1 on. */
+/** The clusters that this one was restored from. Requires cluster level 1. */
 export interface LineageRecord {
-  /** Newest first, each 32 hex digits. At least one. */
+  /** At least one id of 32 hex digits, newest first. */
   clusterIds: string[];
 }
 
-/** One decision, for people. The state keeps the last ones, each in the place of its number. */
+/** One decision in the audit trail. The state keeps the latest records in a ring indexed by their number. */
 export interface AuditRecord {
-  /** Counts all decisions from 1. */
+  /** The record's serial number, starting at 1. */
   number: bigint;
-  /** When, by the wall clock of who proposed it, in ms since 1970. */
+  /** The time of the decision, in Unix ms on the proposer's clock. */
   atUnixMs: bigint;
-  /** The Raft term of its entry. */
+  /** The Raft term of the log entry. */
   term: bigint;
-  /** What was done: assign, planMove, drain, and so on. */
+  /** The command, such as assign, planMove or drain. */
   kind: string;
-  /** Why, and who wanted it. */
+  /** The requester and the reason. */
   reason: string;
-  /** Sections that it changed. 0: none. */
+  /** The number of sections that changed. */
   sectionCount: number;
-  /** The routing version after it. Never absent. */
+  /** The resulting routing version. Never absent. */
   version?: Version | undefined;
 }
 

@@ -28,133 +28,133 @@ export interface GetArbiterRequest {
 export interface GetArbiterResponse {
   /** The Raft term in which this node leads. */
   term: bigint;
-  /** Never absent. */
+  /** The placement policy. Never absent. */
   policy?:
     | Policy
     | undefined;
-  /** The committed lease arithmetic. Never absent. */
+  /** The committed lease terms. Never absent. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** Why nothing is moved, in words: the brake, or a pause. Empty: nothing holds it back. */
+  /** A human-readable reason why moves are blocked: the mass-failure guard or a pause. Empty: not blocked. */
   heldBackBy: string;
-  /** Sections that nobody serves. */
+  /** The number of sections that no AllocSvr serves. */
   unassignedCount: number;
-  /** Sections on their way by planned moves. */
+  /** The number of sections in planned moves. */
   movingCount: number;
-  /** What it would do now. */
+  /** The moves that the arbiter would make now. */
   plan: PlannedMove[];
-  /** Every AllocSvr, by id. */
+  /** All AllocSvrs, sorted by id. */
   allocs: AllocView[];
 }
 
 export interface AllocView {
-  /** Its name. */
+  /** The AllocSvr's name. */
   id: string;
   /** host:port that clients dial. */
   address: string;
-  /** Its failure domain. Empty: none was configured. */
+  /** The AllocSvr's failure domain. Empty: none was configured. */
   zone: string;
   /** joined, draining or gone. */
   state: string;
-  /** Its newest run, 32 hex digits. */
+  /** The AllocSvr's newest incarnation, 32 hex digits. */
   incarnation: string;
-  /** Sections that it owns. */
+  /** The number of sections that the AllocSvr owns. */
   sectionCount: number;
-  /** Milliseconds since the last renewal that this leader answered. -1: none. */
+  /** The time since this leader last granted a renewal to the AllocSvr. -1: never. */
   heardMsAgo: bigint;
-  /** Milliseconds until its lease is surely over. 0: it is. */
+  /** The time until the lease has certainly expired. 0: it has expired. */
   waitLeftMs: number;
-  /** Calls a second, as it reported. */
+  /** The call rate that the AllocSvr reported. */
   callsPerSecond: number;
 }
 
 export interface PlannedMove {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The present owner. Empty: nobody. */
+  /** The current owner. Empty: no owner. */
   fromAllocId: string;
-  /** Who is to have them. */
+  /** The successor. */
   toAllocId: string;
-  /** Why. */
+  /** A human-readable reason for the move. */
   reason: string;
 }
 
 export interface GetHistoryRequest {
-  /** How many of the last ones, at most 500. 0: 50. */
+  /** The maximum number of records, at most 500. 0 means 50. */
   limit: number;
 }
 
 export interface GetHistoryResponse {
-  /** Oldest first. */
+  /** The latest decisions, oldest first. */
   records: AuditRecord[];
 }
 
 export interface GetRouteHistoryRequest {
-  /** How many of the last ones, at most 1000. 0: 50. */
+  /** The maximum number of versions, at most 1,000. 0 means 50. */
   limit: number;
 }
 
 export interface GetRouteHistoryResponse {
-  /** Oldest first. */
+  /** The latest versions, oldest first. */
   steps: RouteStep[];
 }
 
 /** One new version of the routing table. */
 export interface RouteStep {
-  /** Never absent. */
+  /** The new version. Never absent. */
   version?:
     | Version
     | undefined;
-  /** When the leader applied it, by its wall clock, in ms since 1970. */
+  /** When the leader applied the version, in Unix ms on its clock. */
   atUnixMs: bigint;
-  /** Sections that have another owner or epoch by it. */
+  /** The number of sections whose owner or epoch changed. */
   sectionCount: number;
-  /** Why, for people. */
+  /** A human-readable reason for the change. */
   reason: string;
 }
 
 export interface DiffRoutesRequest {
-  /** The older version. Generation 0: the present one. */
+  /** The older version. Generation 0 means the current generation. */
   from?:
     | Version
     | undefined;
-  /** The newer one, as above. */
+  /** The newer version. Generation 0 means the current generation. */
   to?: Version | undefined;
 }
 
 export interface DiffRoutesResponse {
-  /** In section order. */
+  /** The changes, in section order. */
   changes: RouteChange[];
 }
 
-/** Neighbouring sections that changed hands alike. */
+/** A range of sections with the same change of ownership. */
 export interface RouteChange {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** Who served them before. Empty: nobody. */
+  /** The old owner. Empty: no owner. */
   fromAllocId: string;
-  /** The epoch before. */
+  /** The old epoch. */
   fromEpoch: bigint;
-  /** Who serves them after it. Empty: nobody. */
+  /** The new owner. Empty: no owner. */
   toAllocId: string;
-  /** The epoch after it. */
+  /** The new epoch. */
   toEpoch: bigint;
 }
 
 export interface ListSectionsRequest {
-  /** Only this AllocSvr's. Empty: all. */
+  /** Lists only the sections of this AllocSvr. Empty: all sections. */
   allocId: string;
 }
 
 export interface ListSectionsResponse {
-  /** In section order, each with neighbours that have the same numbers. */
+  /** Ranges of sections with equal values, in section order. */
   sections: SectionView[];
-  /** Never absent. */
+  /** The current routing version. Never absent. */
   version?:
     | Version
     | undefined;
@@ -163,67 +163,67 @@ export interface ListSectionsResponse {
 }
 
 export interface SectionView {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** Empty: nobody owns them. */
+  /** The owner. Empty: no owner. */
   allocId: string;
-  /** Counts their owners. */
+  /** Increases with each change of owner. */
   epoch: bigint;
-  /** Whatever former epochs handed out lies at or below it. */
+  /** All numbers of earlier epochs are at or below this value. */
   base: bigint;
-  /** The committed ceiling. What is left up to 2^63-1 is the headroom. */
+  /** The committed ceiling. The distance to 2^63-1 is the remaining headroom. */
   maxSeq: bigint;
-  /** Where a planned move takes them. Empty: no move is planned. */
+  /** The successor in a planned move. Empty: no move is planned. */
   nextAllocId: string;
-  /** They are not moved to spread the load. */
+  /** If true, the sections are excluded from rebalancing. */
   isPinned: boolean;
 }
 
 export interface MoveSectionsRequest {
   /** The first section, counted from 0 within the set. */
   firstSection: number;
-  /** How many. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The AllocSvr that is to have them. */
+  /** The successor. */
   toAllocId: string;
-  /** True: only say what would be done. */
+  /** If true, the moves are returned but not made. */
   isDryRun: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
 export interface MoveSectionsResponse {
-  /** What is, or would be, moved. */
+  /** The planned moves. */
   moves: PlannedMove[];
 }
 
 export interface RebalanceRequest {
-  /** True: only say what would be done. */
+  /** If true, the moves are returned but not made. */
   isDryRun: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
 export interface RebalanceResponse {
-  /** What is, or would be, moved. */
+  /** The planned moves. */
   moves: PlannedMove[];
 }
 
 export interface PinSectionsRequest {
   /** The first section, counted from 0 within the set. */
   firstSection: number;
-  /** How many. Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** True: they may be moved again. */
+  /** True unpins the sections; false pins them. */
   isOver: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
 export interface PinSectionsResponse {
-  /** Sections for which this was news. */
+  /** The number of sections whose pin changed. */
   changedCount: number;
 }
 
@@ -232,35 +232,35 @@ export interface SetPolicyRequest {
   policy?:
     | Policy
     | undefined;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
 export interface SetPolicyResponse {
-  /** As committed. Never absent. */
+  /** The committed policy. Never absent. */
   policy?: Policy | undefined;
 }
 
 export interface SetLeaseRequest {
-  /** The new arithmetic; wait_ms is not looked at. Never absent. */
+  /** The new lease terms; wait_ms is ignored. Never absent. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
 export interface SetLeaseResponse {
-  /** As committed. Never absent. */
+  /** The committed lease terms. Never absent. */
   lease?: LeaseTerms | undefined;
 }
 
 export interface DrainAllocRequest {
-  /** The AllocSvr. */
+  /** The AllocSvr's name. */
   allocId: string;
-  /** True: it may have sections again. */
+  /** True cancels the drain; false starts it. */
   isOver: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
@@ -268,9 +268,9 @@ export interface DrainAllocResponse {
 }
 
 export interface RemoveAllocRequest {
-  /** The AllocSvr. */
+  /** The AllocSvr's name. */
   allocId: string;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
@@ -281,25 +281,25 @@ export interface GetSetsRequest {
 }
 
 export interface GetSetsResponse {
-  /** Version 0: there is only this set. */
+  /** The set map. Its version is 0 if there is only this set. */
   sets?: SetMap | undefined;
 }
 
 export interface SetSetsRequest {
-  /** The version that it is based on; with is_copy it is not looked at. */
+  /** The expected version of the current map. Ignored if is_copy is set. */
   basedOn: bigint;
   /** The new map. Never absent. */
   sets?:
     | SetMap
     | undefined;
-  /** True: a copy of what the home set decided. */
+  /** If true, the map is a copy from the home set. */
   isCopy: boolean;
-  /** Who wants it and why, for the audit trail. */
+  /** The requester and the reason, for the audit trail. */
   reason: string;
 }
 
 export interface SetSetsResponse {
-  /** As committed. Never absent. */
+  /** The committed map. Never absent. */
   sets?: SetMap | undefined;
 }
 
@@ -2416,12 +2416,12 @@ export const SetSetsResponse: MessageFns<SetSetsResponse> = {
 };
 
 /**
- * Served by every StoreSvr; only the Raft leader, which plays the arbiter, answers; others answer NOT_LEADER and name it. Whatever is
- * asked is answered after a quorum has confirmed the leader: all that was done before is in the answer.
+ * Served by the Raft leader, which acts as the arbiter. Other StoreSvrs return NOT_LEADER with its address. The leader
+ * confirms its leadership with a quorum for every call, so a response includes all earlier changes.
  */
 export type PlacementServiceService = typeof PlacementServiceService;
 export const PlacementServiceService = {
-  /** What the arbiter sees, and what it would do. */
+  /** Returns the arbiter's view of the cluster and its current plan. */
   getArbiter: {
     path: "/seqsvr.v1.PlacementService/GetArbiter" as const,
     requestStream: false as const,
@@ -2431,7 +2431,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: GetArbiterResponse): Buffer => Buffer.from(GetArbiterResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetArbiterResponse => GetArbiterResponse.decode(value),
   },
-  /** The last decisions with their reasons, oldest first. */
+  /** Returns the latest decisions with their reasons, oldest first. */
   getHistory: {
     path: "/seqsvr.v1.PlacementService/GetHistory" as const,
     requestStream: false as const,
@@ -2441,7 +2441,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: GetHistoryResponse): Buffer => Buffer.from(GetHistoryResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetHistoryResponse => GetHistoryResponse.decode(value),
   },
-  /** The last versions of the routing table, oldest first: those that the leader has applied since its process started. */
+  /** Returns the latest routing versions that the leader has applied since its process started, oldest first. */
   getRouteHistory: {
     path: "/seqsvr.v1.PlacementService/GetRouteHistory" as const,
     requestStream: false as const,
@@ -2453,7 +2453,10 @@ export const PlacementServiceService = {
       Buffer.from(GetRouteHistoryResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetRouteHistoryResponse => GetRouteHistoryResponse.decode(value),
   },
-  /** What changed hands between two of them. INVALID_ARGUMENT for one that is not known any more. */
+  /**
+   * Returns the ownership changes between two routing versions. Fails with INVALID_ARGUMENT if a version is no longer
+   * retained.
+   */
   diffRoutes: {
     path: "/seqsvr.v1.PlacementService/DiffRoutes" as const,
     requestStream: false as const,
@@ -2463,7 +2466,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: DiffRoutesResponse): Buffer => Buffer.from(DiffRoutesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DiffRoutesResponse => DiffRoutesResponse.decode(value),
   },
-  /** The sections as runs, with owner, epoch and max_seq. */
+  /** Lists ranges of sections with their owner, epoch and max_seq. */
   listSections: {
     path: "/seqsvr.v1.PlacementService/ListSections" as const,
     requestStream: false as const,
@@ -2474,7 +2477,7 @@ export const PlacementServiceService = {
       Buffer.from(ListSectionsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListSectionsResponse => ListSectionsResponse.decode(value),
   },
-  /** Plans moves; with is_dry_run it only says which. Answered after commit of the plan, not of the moves. */
+  /** Plans moves. Returns once the plan is committed, without waiting for the moves. */
   moveSections: {
     path: "/seqsvr.v1.PlacementService/MoveSections" as const,
     requestStream: false as const,
@@ -2485,7 +2488,7 @@ export const PlacementServiceService = {
       Buffer.from(MoveSectionsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): MoveSectionsResponse => MoveSectionsResponse.decode(value),
   },
-  /** Spreads sections evenly now; with is_dry_run it only says what it would move. */
+  /** Spreads the sections evenly now. */
   rebalance: {
     path: "/seqsvr.v1.PlacementService/Rebalance" as const,
     requestStream: false as const,
@@ -2495,7 +2498,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: RebalanceResponse): Buffer => Buffer.from(RebalanceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RebalanceResponse => RebalanceResponse.decode(value),
   },
-  /** Keeps sections where they are when others are spread, or no longer. Answered once it is committed. */
+  /** Excludes sections from rebalancing, or includes them again. Returns after the commit. */
   pinSections: {
     path: "/seqsvr.v1.PlacementService/PinSections" as const,
     requestStream: false as const,
@@ -2505,7 +2508,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: PinSectionsResponse): Buffer => Buffer.from(PinSectionsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PinSectionsResponse => PinSectionsResponse.decode(value),
   },
-  /** Changes the placement policy; pause and resume are fields of it. */
+  /** Changes the placement policy, which includes pausing and resuming the arbiter. */
   setPolicy: {
     path: "/seqsvr.v1.PlacementService/SetPolicy" as const,
     requestStream: false as const,
@@ -2515,7 +2518,10 @@ export const PlacementServiceService = {
     responseSerialize: (value: SetPolicyResponse): Buffer => Buffer.from(SetPolicyResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SetPolicyResponse => SetPolicyResponse.decode(value),
   },
-  /** Changes the lease. Raising counts at once; lowering shortens the arbiter's wait one former wait later. */
+  /**
+   * Changes the lease terms. A longer lease extends the arbiter's wait immediately. A shorter lease reduces it only
+   * after the previous wait has elapsed once.
+   */
   setLease: {
     path: "/seqsvr.v1.PlacementService/SetLease" as const,
     requestStream: false as const,
@@ -2525,7 +2531,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: SetLeaseResponse): Buffer => Buffer.from(SetLeaseResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SetLeaseResponse => SetLeaseResponse.decode(value),
   },
-  /** Marks an AllocSvr as draining, or not. */
+  /** Starts or cancels the drain of an AllocSvr. */
   drainAlloc: {
     path: "/seqsvr.v1.PlacementService/DrainAlloc" as const,
     requestStream: false as const,
@@ -2535,7 +2541,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: DrainAllocResponse): Buffer => Buffer.from(DrainAllocResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DrainAllocResponse => DrainAllocResponse.decode(value),
   },
-  /** Takes an AllocSvr out of the set; its lease is waited out. */
+  /** Removes an AllocSvr from the set. Its sections move after its lease has expired. */
   removeAlloc: {
     path: "/seqsvr.v1.PlacementService/RemoveAlloc" as const,
     requestStream: false as const,
@@ -2545,7 +2551,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: RemoveAllocResponse): Buffer => Buffer.from(RemoveAllocResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RemoveAllocResponse => RemoveAllocResponse.decode(value),
   },
-  /** The set map, as this set has it. */
+  /** Returns this set's copy of the set map. */
   getSets: {
     path: "/seqsvr.v1.PlacementService/GetSets" as const,
     requestStream: false as const,
@@ -2555,7 +2561,7 @@ export const PlacementServiceService = {
     responseSerialize: (value: GetSetsResponse): Buffer => Buffer.from(GetSetsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetSetsResponse => GetSetsResponse.decode(value),
   },
-  /** Changes the set map: compare-and-set in the home set, a copy in the others. */
+  /** Changes the set map by compare-and-set in the home set, or stores a copy in another set. */
   setSets: {
     path: "/seqsvr.v1.PlacementService/SetSets" as const,
     requestStream: false as const,
@@ -2568,38 +2574,44 @@ export const PlacementServiceService = {
 } as const;
 
 export interface PlacementServiceServer extends UntypedServiceImplementation {
-  /** What the arbiter sees, and what it would do. */
+  /** Returns the arbiter's view of the cluster and its current plan. */
   getArbiter: handleUnaryCall<GetArbiterRequest, GetArbiterResponse>;
-  /** The last decisions with their reasons, oldest first. */
+  /** Returns the latest decisions with their reasons, oldest first. */
   getHistory: handleUnaryCall<GetHistoryRequest, GetHistoryResponse>;
-  /** The last versions of the routing table, oldest first: those that the leader has applied since its process started. */
+  /** Returns the latest routing versions that the leader has applied since its process started, oldest first. */
   getRouteHistory: handleUnaryCall<GetRouteHistoryRequest, GetRouteHistoryResponse>;
-  /** What changed hands between two of them. INVALID_ARGUMENT for one that is not known any more. */
+  /**
+   * Returns the ownership changes between two routing versions. Fails with INVALID_ARGUMENT if a version is no longer
+   * retained.
+   */
   diffRoutes: handleUnaryCall<DiffRoutesRequest, DiffRoutesResponse>;
-  /** The sections as runs, with owner, epoch and max_seq. */
+  /** Lists ranges of sections with their owner, epoch and max_seq. */
   listSections: handleUnaryCall<ListSectionsRequest, ListSectionsResponse>;
-  /** Plans moves; with is_dry_run it only says which. Answered after commit of the plan, not of the moves. */
+  /** Plans moves. Returns once the plan is committed, without waiting for the moves. */
   moveSections: handleUnaryCall<MoveSectionsRequest, MoveSectionsResponse>;
-  /** Spreads sections evenly now; with is_dry_run it only says what it would move. */
+  /** Spreads the sections evenly now. */
   rebalance: handleUnaryCall<RebalanceRequest, RebalanceResponse>;
-  /** Keeps sections where they are when others are spread, or no longer. Answered once it is committed. */
+  /** Excludes sections from rebalancing, or includes them again. Returns after the commit. */
   pinSections: handleUnaryCall<PinSectionsRequest, PinSectionsResponse>;
-  /** Changes the placement policy; pause and resume are fields of it. */
+  /** Changes the placement policy, which includes pausing and resuming the arbiter. */
   setPolicy: handleUnaryCall<SetPolicyRequest, SetPolicyResponse>;
-  /** Changes the lease. Raising counts at once; lowering shortens the arbiter's wait one former wait later. */
+  /**
+   * Changes the lease terms. A longer lease extends the arbiter's wait immediately. A shorter lease reduces it only
+   * after the previous wait has elapsed once.
+   */
   setLease: handleUnaryCall<SetLeaseRequest, SetLeaseResponse>;
-  /** Marks an AllocSvr as draining, or not. */
+  /** Starts or cancels the drain of an AllocSvr. */
   drainAlloc: handleUnaryCall<DrainAllocRequest, DrainAllocResponse>;
-  /** Takes an AllocSvr out of the set; its lease is waited out. */
+  /** Removes an AllocSvr from the set. Its sections move after its lease has expired. */
   removeAlloc: handleUnaryCall<RemoveAllocRequest, RemoveAllocResponse>;
-  /** The set map, as this set has it. */
+  /** Returns this set's copy of the set map. */
   getSets: handleUnaryCall<GetSetsRequest, GetSetsResponse>;
-  /** Changes the set map: compare-and-set in the home set, a copy in the others. */
+  /** Changes the set map by compare-and-set in the home set, or stores a copy in another set. */
   setSets: handleUnaryCall<SetSetsRequest, SetSetsResponse>;
 }
 
 export interface PlacementServiceClient extends Client {
-  /** What the arbiter sees, and what it would do. */
+  /** Returns the arbiter's view of the cluster and its current plan. */
   getArbiter(
     request: GetArbiterRequest,
     callback: (error: ServiceError | null, response: GetArbiterResponse) => void,
@@ -2615,7 +2627,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetArbiterResponse) => void,
   ): ClientUnaryCall;
-  /** The last decisions with their reasons, oldest first. */
+  /** Returns the latest decisions with their reasons, oldest first. */
   getHistory(
     request: GetHistoryRequest,
     callback: (error: ServiceError | null, response: GetHistoryResponse) => void,
@@ -2631,7 +2643,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetHistoryResponse) => void,
   ): ClientUnaryCall;
-  /** The last versions of the routing table, oldest first: those that the leader has applied since its process started. */
+  /** Returns the latest routing versions that the leader has applied since its process started, oldest first. */
   getRouteHistory(
     request: GetRouteHistoryRequest,
     callback: (error: ServiceError | null, response: GetRouteHistoryResponse) => void,
@@ -2647,7 +2659,10 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetRouteHistoryResponse) => void,
   ): ClientUnaryCall;
-  /** What changed hands between two of them. INVALID_ARGUMENT for one that is not known any more. */
+  /**
+   * Returns the ownership changes between two routing versions. Fails with INVALID_ARGUMENT if a version is no longer
+   * retained.
+   */
   diffRoutes(
     request: DiffRoutesRequest,
     callback: (error: ServiceError | null, response: DiffRoutesResponse) => void,
@@ -2663,7 +2678,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DiffRoutesResponse) => void,
   ): ClientUnaryCall;
-  /** The sections as runs, with owner, epoch and max_seq. */
+  /** Lists ranges of sections with their owner, epoch and max_seq. */
   listSections(
     request: ListSectionsRequest,
     callback: (error: ServiceError | null, response: ListSectionsResponse) => void,
@@ -2679,7 +2694,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ListSectionsResponse) => void,
   ): ClientUnaryCall;
-  /** Plans moves; with is_dry_run it only says which. Answered after commit of the plan, not of the moves. */
+  /** Plans moves. Returns once the plan is committed, without waiting for the moves. */
   moveSections(
     request: MoveSectionsRequest,
     callback: (error: ServiceError | null, response: MoveSectionsResponse) => void,
@@ -2695,7 +2710,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: MoveSectionsResponse) => void,
   ): ClientUnaryCall;
-  /** Spreads sections evenly now; with is_dry_run it only says what it would move. */
+  /** Spreads the sections evenly now. */
   rebalance(
     request: RebalanceRequest,
     callback: (error: ServiceError | null, response: RebalanceResponse) => void,
@@ -2711,7 +2726,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RebalanceResponse) => void,
   ): ClientUnaryCall;
-  /** Keeps sections where they are when others are spread, or no longer. Answered once it is committed. */
+  /** Excludes sections from rebalancing, or includes them again. Returns after the commit. */
   pinSections(
     request: PinSectionsRequest,
     callback: (error: ServiceError | null, response: PinSectionsResponse) => void,
@@ -2727,7 +2742,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: PinSectionsResponse) => void,
   ): ClientUnaryCall;
-  /** Changes the placement policy; pause and resume are fields of it. */
+  /** Changes the placement policy, which includes pausing and resuming the arbiter. */
   setPolicy(
     request: SetPolicyRequest,
     callback: (error: ServiceError | null, response: SetPolicyResponse) => void,
@@ -2743,7 +2758,10 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SetPolicyResponse) => void,
   ): ClientUnaryCall;
-  /** Changes the lease. Raising counts at once; lowering shortens the arbiter's wait one former wait later. */
+  /**
+   * Changes the lease terms. A longer lease extends the arbiter's wait immediately. A shorter lease reduces it only
+   * after the previous wait has elapsed once.
+   */
   setLease(
     request: SetLeaseRequest,
     callback: (error: ServiceError | null, response: SetLeaseResponse) => void,
@@ -2759,7 +2777,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SetLeaseResponse) => void,
   ): ClientUnaryCall;
-  /** Marks an AllocSvr as draining, or not. */
+  /** Starts or cancels the drain of an AllocSvr. */
   drainAlloc(
     request: DrainAllocRequest,
     callback: (error: ServiceError | null, response: DrainAllocResponse) => void,
@@ -2775,7 +2793,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DrainAllocResponse) => void,
   ): ClientUnaryCall;
-  /** Takes an AllocSvr out of the set; its lease is waited out. */
+  /** Removes an AllocSvr from the set. Its sections move after its lease has expired. */
   removeAlloc(
     request: RemoveAllocRequest,
     callback: (error: ServiceError | null, response: RemoveAllocResponse) => void,
@@ -2791,7 +2809,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RemoveAllocResponse) => void,
   ): ClientUnaryCall;
-  /** The set map, as this set has it. */
+  /** Returns this set's copy of the set map. */
   getSets(
     request: GetSetsRequest,
     callback: (error: ServiceError | null, response: GetSetsResponse) => void,
@@ -2807,7 +2825,7 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetSetsResponse) => void,
   ): ClientUnaryCall;
-  /** Changes the set map: compare-and-set in the home set, a copy in the others. */
+  /** Changes the set map by compare-and-set in the home set, or stores a copy in another set. */
   setSets(
     request: SetSetsRequest,
     callback: (error: ServiceError | null, response: SetSetsResponse) => void,

@@ -20,9 +20,9 @@ import {
 
 export const Lane = {
   LANE_UNSPECIFIED: 0,
-  /** LANE_CONTROL - Heartbeats, votes, reads, transfer, their answers, and checkpoints. */
+  /** LANE_CONTROL - Heartbeats, votes, reads, leadership transfers, their replies, and checkpoints. */
   LANE_CONTROL: 1,
-  /** LANE_APPEND - Log entries and their answers. */
+  /** LANE_APPEND - Appends and their replies. */
   LANE_APPEND: 2,
   /** LANE_SNAPSHOT - InstallSnapshot. */
   LANE_SNAPSHOT: 3,
@@ -42,7 +42,7 @@ export namespace Lane {
 export const EntryType = {
   /** ENTRY_TYPE_NORMAL - A command of the state machine. */
   ENTRY_TYPE_NORMAL: 0,
-  /** ENTRY_TYPE_CONF_CHANGE - A change of the members. */
+  /** ENTRY_TYPE_CONF_CHANGE - A configuration change. */
   ENTRY_TYPE_CONF_CHANGE: 1,
   UNRECOGNIZED: -1,
 } as const;
@@ -61,16 +61,16 @@ export interface DeliverRequest {
     /** The first frame of a stream, and only the first. */
     { $case: "hello"; value: Hello }
     | //
-    /** Any number of them. */
+    /** A batch of Raft messages. */
     { $case: "messages"; value: RaftMessages }
     | //
-    /** Once a second, on the control lane. */
+    /** Sent once per second on the control stream. */
     { $case: "checkpoint"; value: Checkpoint }
     | //
-    /** Once a second, on the control lane, and only to a node that knows levels. */
+    /** Sent once per second on the control stream, if the receiver supports cluster levels. */
     { $case: "levelNote"; value: LevelNote }
     | undefined;
-  /** See the top of this file. The last field on the wire. */
+  /** The checksum described at the top of this file. It must be the last field on the wire. */
   crc32: number;
 }
 
@@ -80,10 +80,10 @@ export interface DeliverResponse {
     /** The called node's own Hello, once. */
     { $case: "hello"; value: Hello }
     | //
-    /** In place of the Hello, or at any time after it: the last thing that is said. */
+    /** The final message of the stream. It may replace the Hello or follow it at any time. */
     { $case: "removed"; value: Removed }
     | undefined;
-  /** See the top of this file. The last field on the wire. */
+  /** The checksum described at the top of this file. It must be the last field on the wire. */
   crc32: number;
 }
 
@@ -99,7 +99,7 @@ export interface SnapshotRequest {
     /** Every later frame. */
     { $case: "chunk"; value: SnapshotChunk }
     | undefined;
-  /** See the top of this file. The last field on the wire. */
+  /** The checksum described at the top of this file. It must be the last field on the wire. */
   crc32: number;
 }
 
@@ -109,149 +109,152 @@ export interface SnapshotResponse {
     /** The called node's own Hello, once. */
     { $case: "hello"; value: Hello }
     | //
-    /** In place of the Hello, or at any time after it: the last thing that is said. */
+    /** The final message of the stream. It may replace the Hello or follow it at any time. */
     { $case: "removed"; value: Removed }
     | //
-    /** The answer to the offer and to each chunk. */
+    /** Acknowledges the offer and each chunk. */
     { $case: "progress"; value: SnapshotProgress }
     | undefined;
-  /** See the top of this file. The last field on the wire. */
+  /** The checksum described at the top of this file. It must be the last field on the wire. */
   crc32: number;
 }
 
 /**
- * Who is speaking. Messages of another cluster, node or wire version never reach the Raft core. Fields are only ever
- * added here: a node must be able to read the Hello of any version to say why it refuses it.
+ * Identifies the sender, so that messages for another cluster, node or protocol version never reach the Raft core.
+ * Fields may only be added, because a node must be able to read any release's Hello to explain a rejection.
  */
 export interface Hello {
-  /** The speaker's cluster, 32 hex digits. */
+  /** The sender's cluster, 32 hex digits. */
   clusterId: string;
-  /** The Raft id of the speaker. Never 0. */
+  /** The Raft id of the sender. Never 0. */
   nodeId: number;
-  /** The identity of the speaker's data directory, 32 hex digits: a wiped directory is another node. */
+  /** The identity of the sender's data directory, 32 hex digits: a wiped directory is another node. */
   nodeUuid: string;
-  /** The Raft id of the one spoken to, as the speaker believes. Never 0. */
+  /** The Raft id that the sender expects the receiver to have. Never 0. */
   toNodeId: number;
-  /** The newest version of this protocol that the speaker speaks. Now 2. */
+  /** The newest protocol version that the sender supports, currently 2. */
   wireVersion: number;
-  /** What this stream carries, so that a large append never delays a heartbeat. */
+  /** The stream type. Separate streams keep a large append from delaying a heartbeat. */
   lane: Lane;
-  /** The data directory of the one spoken to, as the speaker believes. Empty: it does not know. */
+  /** The data directory that the sender expects the receiver to have. Empty: unknown. */
   toNodeUuid: string;
-  /** The oldest version that the speaker still speaks. Now 2. */
+  /** The oldest protocol version that the sender supports, currently 2. */
   oldestWireVersion: number;
-  /** Where the speaker's peer listener is dialed, `host:port`: a node that joins answers who is not in its configuration. */
+  /** host:port of the sender's peer listener. A joining member needs it to reply to nodes that it does not know yet. */
   peerAddress: string;
-  /** Where the speaker's clients dial it, `host:port`. */
+  /** host:port of the sender's store API. */
   address: string;
-  /** The speaker's name in its configuration. */
+  /** The sender's name in its configuration. */
   name: string;
-  /** The newest level of a cluster that the speaker knows. Absent: it is 0.1.0, which knows none. */
+  /** The highest cluster level that the sender supports. Absent in release 0.1.0. */
   knownLevel?: number | undefined;
 }
 
-/** The cluster has removed the node that is spoken to: it will never be a member again under this data directory, and stops. */
+/** Notifies the receiver that it was removed from the cluster. It stops, and its data directory can never rejoin. */
 export interface Removed {
-  /** The cluster that has removed it, 32 hex digits. */
+  /** The cluster that removed the receiver, 32 hex digits. */
   clusterId: string;
-  /** The Raft id of the speaker, a member. Never 0. */
+  /** The Raft id of the sender, a member. Never 0. */
   nodeId: number;
-  /** The data directory of the speaker. */
+  /** The data directory of the sender. */
   nodeUuid: string;
   /** The data directory that was removed. */
   removedUuid: string;
 }
 
-/** What the speaker's replicated state is at one place in the log. Replicas that applied the same index hold the same state. */
+/** The sender's state hash at one log index. Replicas that applied the same index must have the same hash. */
 export interface Checkpoint {
-  /** The last entry that is applied there. Never 0. */
+  /** Index of the last applied entry. Never 0. */
   appliedIndex: bigint;
-  /** The hash of the state after it, hex digits. */
+  /** The hex digest of the state after that entry. */
   stateHash: string;
 }
 
-/** What the stores remember of the cluster's level outside of the log, so that older stores can run beside them. */
+/** State about the cluster level. StoreSvrs keep it outside the log, so that older releases can run beside them. */
 export interface LevelNote {
-  /** Counts holds and releases: the note with the higher number says whether the level is held. */
+  /** Increases whenever a hold is placed or lifted. The note with the higher number wins. */
   number: bigint;
-  /** True: the level does not rise. */
+  /** If true, the cluster level does not rise. */
   isHeld: boolean;
-  /** Who holds it and why, for people. */
+  /** The requester of the hold and the reason. */
   reason: string;
-  /** Since when, in ms since 1970. 0: it is not held. */
+  /** When the hold was placed, in Unix ms. 0: no hold. */
   sinceUnixMs: bigint;
-  /** Counts when the leader says it: how long the cluster has run without a node of an older level, in ms. */
+  /** How long the cluster has run without a node limited to an older cluster level. Only the leader's value is used. */
   quietMs: bigint;
 }
 
 export interface RaftMessages {
-  /** In the order in which the core made them. At least one. */
+  /** At least one message, in the order in which the Raft core produced them. */
   messages: RaftMessage[];
 }
 
-/** One message of the Raft core. `from` and `to` are node ids, `term` is the sender's (for pre-votes the next one). */
+/** One message of the Raft core. */
 export interface RaftMessage {
   /** The sender's node id. Never 0. */
   from: number;
   /** The receiver's node id. Never 0. */
   to: number;
-  /** The sender's term; for pre_vote and a granted reply to it the next one; 0 for propose and read_index alone. */
+  /** The sender's term. A pre_vote and a reply that grants it carry the next term; propose and read_index carry 0. */
   term: bigint;
   body?:
     | //
-    /** Would you vote for me? Changes no term. */
+    /** Asks whether the receiver would grant a vote. Changes no term. */
     { $case: "preVote"; value: Vote }
     | //
-    /** The answer to pre_vote. */
+    /** The reply to pre_vote. */
     { $case: "preVoteReply"; value: VoteReply }
     | //
-    /** Vote for me. */
+    /** Requests a vote. */
     { $case: "vote"; value: Vote }
     | //
-    /** The answer to vote. */
+    /** The reply to vote. */
     { $case: "voteReply"; value: VoteReply }
     | //
-    /** Entries of the log. */
+    /** Replicates log entries. */
     { $case: "append"; value: Append }
     | //
-    /** The answer to append. */
+    /** The reply to append. */
     { $case: "appendReply"; value: AppendReply }
     | //
-    /** I lead. */
+    /** Asserts leadership. */
     { $case: "heartbeat"; value: Heartbeat }
     | //
-    /** The answer to heartbeat. */
+    /** The reply to heartbeat. */
     { $case: "heartbeatReply"; value: HeartbeatReply }
     | //
-    /** A follower passes on what was proposed to it. */
+    /** Forwards proposals from a follower to the leader. */
     { $case: "propose"; value: Propose }
     | //
-    /** A follower asks up to where it must have applied before it may answer a read. */
+    /** Asks which index a follower must apply before it may serve a read. */
     { $case: "readIndex"; value: ReadIndex }
     | //
-    /** The answer to read_index. */
+    /** The reply to read_index. */
     { $case: "readIndexReply"; value: ReadIndexReply }
     | //
-    /** A follower passes on that another node should lead. */
+    /** Forwards a request for a leadership transfer from a follower to the leader. */
     { $case: "transferLeader"; value: TransferLeader }
     | //
-    /** The leader to its successor: campaign now. */
+    /** Instructs the target of a leadership transfer to start an election now. */
     { $case: "timeoutNow"; value: TimeoutNow }
     | undefined;
 }
 
 /** A candidate asks for a vote (Raft 5.2, 5.4.1). */
 export interface Vote {
-  /** Index and term of the candidate's last entry. 0: its log is empty. */
+  /** Index of the candidate's last entry. 0: its log is empty. */
   lastIndex: bigint;
   /** Term of the candidate's last entry. 0: its log is empty. */
   lastTerm: bigint;
-  /** The leader asked for this election (thesis 3.10): hearing it is no reason to refuse. Never set in a pre_vote. */
+  /**
+   * True if the leader requested this election (thesis 3.10), so recent contact with the leader is no reason to reject
+   * it. Never set in a pre_vote.
+   */
   isTransfer: boolean;
 }
 
 export interface VoteReply {
-  /** False: the vote is refused. */
+  /** Whether the vote is granted. */
   granted: boolean;
 }
 
@@ -263,70 +266,76 @@ export interface Append {
   previousTerm: bigint;
   /** The leader's commit index. */
   commitIndex: bigint;
-  /** The entries, side by side from previous_index + 1 on: so they are contiguous whatever is sent. None: a probe. */
+  /**
+   * Consecutive entries, starting at previous_index + 1. Indexes are implicit, so there can be no gaps. Empty for a
+   * probe.
+   */
   runs: EntryRun[];
 }
 
 /**
- * Neighbouring entries that agree in all but their data. An append is mostly one run: its 256 entries cost what their
- * bytes cost, and not 512 big integers.
+ * Consecutive entries with the same term and type. An append usually needs only one such range, which saves two 64-bit
+ * integers per entry.
  */
 export interface EntryRun {
-  /** The term of the leader that made them. Never 0, never less than that of the run before. */
+  /** The term of the entries. Never 0, and never less than that of the previous range. */
   term: bigint;
-  /** What they are. */
+  /** The type of the entries. */
   type: EntryType;
-  /** One for each entry, at least one. Empty: the no-op that begins a term, or for a change of members the end of a joint configuration. */
+  /**
+   * The data of each entry; at least one. Empty data is the no-op that begins a term or, in a configuration change, the
+   * end of a joint configuration.
+   */
   data: Buffer[];
 }
 
 export interface AppendReply {
   /**
-   * Accepted: the last index that is now known to match, on the follower's disk.
-   * Rejected: the previous_index that was refused.
+   * If accepted, the last index on the follower's disk that is known to match. If rejected, the previous_index of the
+   * append.
    */
   index: bigint;
   /** True: the log did not match at previous_index. */
   rejected: boolean;
-  /** Rejected: where the follower's log may match, and the term there (fast backtracking). 0 otherwise. */
+  /** If rejected, the index at which the follower's log may match (fast backtracking). 0 otherwise. */
   hintIndex: bigint;
-  /** The follower's term at hint_index. 0 otherwise. */
+  /** If rejected, the follower's term at hint_index. 0 otherwise. */
   hintTerm: bigint;
 }
 
 export interface Heartbeat {
-  /** min(what the follower is known to hold, the leader's commit index). */
+  /** The leader's commit index, capped at the last index that the follower is known to hold. */
   commitIndex: bigint;
   /** Position of the last read that this round confirms. 0: none. */
   readRound: bigint;
 }
 
 export interface HeartbeatReply {
-  /** The heartbeat's read_round, sent back. */
+  /** Echoes the heartbeat's read_round. */
   readRound: bigint;
 }
 
 export interface Propose {
-  /** In the order in which they are to be appended. At least one. */
+  /** At least one proposal, in append order. */
   proposals: Proposal[];
 }
 
 export interface Proposal {
-  /** What the entry is to be. */
+  /** The type of the entry. */
   type: EntryType;
-  /** Its data. */
+  /** The data of the entry. */
   data: Buffer;
 }
 
 export interface ReadIndex {
-  /** The follower's own name for the read, sent back. */
+  /** An id that the follower chose for the read. */
   context: bigint;
 }
 
 export interface ReadIndexReply {
-  /** The context of the read. */
+  /** Echoes ReadIndex.context. */
   context: bigint;
-  /** A read that waits until this index is applied sees all that was committed when it was asked. */
+  /** Once this index is applied, the read sees everything that was committed before it was requested. */
   index: bigint;
 }
 
@@ -338,7 +347,10 @@ export interface TransferLeader {
 export interface TimeoutNow {
 }
 
-/** What will be sent. Index, term, total and sha256 name the bytes: chunks of an earlier stream count when all four are equal. */
+/**
+ * Describes a snapshot before its transfer. The receiver reuses chunks from an earlier stream if snapshot_index,
+ * snapshot_term, total_bytes and sha256 all match.
+ */
 export interface SnapshotOffer {
   /** The leader's term. */
   term: bigint;
@@ -350,42 +362,42 @@ export interface SnapshotOffer {
   confState?:
     | ConfState
     | undefined;
-  /** Bytes of the whole snapshot. */
+  /** The size of the snapshot. */
   totalBytes: bigint;
   /** SHA-256 of the whole snapshot, 32 bytes. */
   sha256: Buffer;
   /**
-   * Drawn once for each transfer and kept when its stream is made anew, 32 hex digits. A transfer that was completed and
-   * whose last answer was lost is answered with its total again, and not handed to Raft twice.
+   * A random id of 32 hex digits that stays the same when the transfer resumes. If the final acknowledgement was lost,
+   * the receiver repeats it instead of passing the snapshot to Raft twice.
    */
   transferId: string;
 }
 
-/** The members at one place in the log. Each list ascends and has no repeats. */
+/** The Raft configuration at one log index. Each list is strictly ascending. */
 export interface ConfState {
-  /** They decide. At least one. */
+  /** The voting members; at least one. */
   voters: number[];
-  /** Not empty: a joint configuration, in which a majority of these must agree too. */
+  /** The old voters of a joint configuration, a majority of whom must also agree. Empty otherwise. */
   votersOutgoing: number[];
-  /** They get the log and have no vote. */
+  /** Members that receive the log but do not vote. */
   learners: number[];
   /** Outgoing voters that become learners when the joint configuration is left. */
   learnersNext: number[];
-  /** Joint: the leader leaves it by itself. */
+  /** If true, the leader leaves the joint configuration automatically. */
   autoLeave: boolean;
 }
 
 export interface SnapshotChunk {
-  /** Where it begins: exactly where the one before it ended. */
+  /** The offset of this chunk, which must be the end of the previous one. */
   offsetBytes: bigint;
   /** At least 1 byte, at most 256 KiB. */
   data: Buffer;
 }
 
 export interface SnapshotProgress {
-  /** So many bytes are held by the called node; the next chunk begins there. */
+  /** The number of bytes received so far, and therefore the offset of the next chunk. */
   receivedBytes: bigint;
-  /** Everything has come, is what was offered, and was handed to Raft. The last thing that is said. */
+  /** True in the final message, once the snapshot is complete, verified and passed to Raft. */
   isComplete: boolean;
 }
 
@@ -2570,8 +2582,8 @@ export const SnapshotProgress: MessageFns<SnapshotProgress> = {
 export type PeerServiceService = typeof PeerServiceService;
 export const PeerServiceService = {
   /**
-   * The caller's messages to the called node. The first request and the first response are a Hello; the stream is
-   * closed when either side does not like the other's.
+   * Carries the caller's Raft messages to the called node. Both sides start with a Hello, and either closes the stream
+   * if it rejects the other's.
    */
   deliver: {
     path: "/seqsvr.v1.PeerService/Deliver" as const,
@@ -2583,8 +2595,8 @@ export const PeerServiceService = {
     responseDeserialize: (value: Buffer): DeliverResponse => DeliverResponse.decode(value),
   },
   /**
-   * One snapshot, in chunks. A Hello each way, then the caller's offer, answered with where to begin; then chunks, each
-   * answered with how far the called node has come. A stream that broke is taken up where the called node stopped.
+   * Transfers one snapshot. After both sides have sent a Hello, the caller sends an offer and receives the offset to
+   * start at. The receiver acknowledges each chunk, and an interrupted transfer resumes where it stopped.
    */
   installSnapshot: {
     path: "/seqsvr.v1.PeerService/InstallSnapshot" as const,
@@ -2599,28 +2611,28 @@ export const PeerServiceService = {
 
 export interface PeerServiceServer extends UntypedServiceImplementation {
   /**
-   * The caller's messages to the called node. The first request and the first response are a Hello; the stream is
-   * closed when either side does not like the other's.
+   * Carries the caller's Raft messages to the called node. Both sides start with a Hello, and either closes the stream
+   * if it rejects the other's.
    */
   deliver: handleBidiStreamingCall<DeliverRequest, DeliverResponse>;
   /**
-   * One snapshot, in chunks. A Hello each way, then the caller's offer, answered with where to begin; then chunks, each
-   * answered with how far the called node has come. A stream that broke is taken up where the called node stopped.
+   * Transfers one snapshot. After both sides have sent a Hello, the caller sends an offer and receives the offset to
+   * start at. The receiver acknowledges each chunk, and an interrupted transfer resumes where it stopped.
    */
   installSnapshot: handleBidiStreamingCall<SnapshotRequest, SnapshotResponse>;
 }
 
 export interface PeerServiceClient extends Client {
   /**
-   * The caller's messages to the called node. The first request and the first response are a Hello; the stream is
-   * closed when either side does not like the other's.
+   * Carries the caller's Raft messages to the called node. Both sides start with a Hello, and either closes the stream
+   * if it rejects the other's.
    */
   deliver(): ClientDuplexStream<DeliverRequest, DeliverResponse>;
   deliver(options: Partial<CallOptions>): ClientDuplexStream<DeliverRequest, DeliverResponse>;
   deliver(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<DeliverRequest, DeliverResponse>;
   /**
-   * One snapshot, in chunks. A Hello each way, then the caller's offer, answered with where to begin; then chunks, each
-   * answered with how far the called node has come. A stream that broke is taken up where the called node stopped.
+   * Transfers one snapshot. After both sides have sent a Hello, the caller sends an offer and receives the offset to
+   * start at. The receiver acknowledges each chunk, and an interrupted transfer resumes where it stopped.
    */
   installSnapshot(): ClientDuplexStream<SnapshotRequest, SnapshotResponse>;
   installSnapshot(options: Partial<CallOptions>): ClientDuplexStream<SnapshotRequest, SnapshotResponse>;

@@ -25,73 +25,83 @@ import { ErrorDetail, RoutingDelta, RoutingTable, SetMap, Version } from "./comm
 export interface NextRequest {
   /** The user key. */
   uid: bigint;
-  /** How many numbers, at most 1,000,000. 0 means 1. */
+  /** How many numbers to hand out, at most 1,000,000. 0 means 1. */
   count: number;
-  /** The highest number the caller has seen for this uid: the answer is above it or an error. 0: none. */
+  /** The highest number that the caller has seen for this uid. The call returns a higher one or fails. 0: none. */
   floor: bigint;
-  /** The caller's table version. Absent: it has none and gets one. */
+  /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:
     | Version
     | undefined;
-  /** The newest table version that the caller heard of, if newer than its own: a node that has not seen it yet waits for it. */
+  /**
+   * The newest routing version that the caller knows to exist, if newer than its own table. A node that does not have
+   * this version yet waits for it.
+   */
   heardVersion?:
     | Version
     | undefined;
-  /** True: ownership is confirmed by a quorum of StoreSvrs after this request came, so that no clock is trusted. */
+  /**
+   * If true, the AllocSvr confirms its ownership with a quorum of StoreSvrs after receiving the request, so that the
+   * order of numbers does not depend on clocks.
+   */
   strict: boolean;
 }
 
+/**
+ * The response of the unary Next. seqsvr's own client does not use it: its next() goes through Exchange and reads an
+ * OpsReply. A field that is added here must also be added there to reach that client.
+ */
 export interface NextResponse {
   /** First number handed out. The numbers are [first, first + count - 1]. */
   first: bigint;
   /** Last number handed out, inclusive. */
   last: bigint;
-  /** The epoch of the section that they were taken in: never goes back for a section within a generation. */
+  /** The epoch of the uid's section. It never decreases within a generation. */
   epoch: bigint;
-  /** The newest table. Absent: the caller's is as new, or a delta does. */
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
     | RoutingTable
     | undefined;
-  /** What makes the caller's table the newest. Absent: it is, or the whole table comes. */
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
   routingDelta?: RoutingDelta | undefined;
 }
 
 export interface NextManyRequest {
   /** The user keys, at most 10,000; a uid may repeat and gets a number each time. */
   uids: bigint[];
-  /** The caller's table version. Absent: it has none and gets one. */
+  /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:
     | Version
     | undefined;
-  /** For each uid the highest number that the caller has seen, 0: none. Empty: none for any. */
+  /** For each uid, the highest number that the caller has seen, or 0. Empty: no floors. */
   floors: bigint[];
-  /** As in NextRequest. */
+  /** See NextRequest.heard_version. */
   heardVersion?:
     | Version
     | undefined;
-  /** As in NextRequest. */
+  /** See NextRequest.strict. */
   strict: boolean;
 }
 
 export interface NextManyResponse {
-  /** One for each uid asked, in the order asked. */
+  /** One item for each uid, in request order. */
   items: NextManyItem[];
-  /** The newest table. Absent: the caller's is as new, or a delta does. */
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
     | RoutingTable
     | undefined;
-  /** What makes the caller's table the newest. Absent: it is, or the whole table comes. */
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
   routingDelta?: RoutingDelta | undefined;
 }
 
 export interface NextManyItem {
-  /** The number handed out. 0: none was, see `error`. */
+  /** The number handed out, or 0 if the item failed. */
   seq: bigint;
-  /** Why not. Absent when `seq` is set. */
+  /** Set only if the item failed. */
   error?:
     | ErrorDetail
     | undefined;
-  /** The epoch of the section that it was taken in. 0: none was. */
+  /** The epoch of the uid's section, or 0 if the item failed. */
   epoch: bigint;
 }
 
@@ -100,126 +110,135 @@ export interface CurrentRequest {
   uid: bigint;
   /** The highest number the caller has seen for this uid. 0: none. */
   floor: bigint;
-  /** The caller's table version. Absent: it has none and gets one. */
+  /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:
     | Version
     | undefined;
-  /** As in NextRequest. */
+  /** See NextRequest.heard_version. */
   heardVersion?:
     | Version
     | undefined;
-  /** As in NextRequest. */
+  /** See NextRequest.strict. */
   strict: boolean;
 }
 
 export interface CurrentResponse {
   /** The last number handed out for the uid. 0: none yet. */
   seq: bigint;
-  /** False: nothing was handed out since the section changed hands; `seq` is an upper bound of what was before. */
+  /** False if `seq` is only an upper bound, because nothing was handed out for the uid since its section changed owner. */
   exact: boolean;
   /** The epoch of the section. */
   epoch: bigint;
-  /** The newest table. Absent: the caller's is as new, or a delta does. */
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
     | RoutingTable
     | undefined;
-  /** What makes the caller's table the newest. Absent: it is, or the whole table comes. */
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
   routingDelta?: RoutingDelta | undefined;
 }
 
 export interface AdvanceRequest {
   /** The user key. */
   uid: bigint;
-  /** The counter is lifted to it, at most 2^40 above where it stands; one that stands higher stays. Never 0. */
+  /** The new value of the counter, at most 2^40 above the current one. A higher counter is unchanged. Never 0. */
   to: bigint;
-  /** The caller's table version. Absent: it has none and gets one. */
+  /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:
     | Version
     | undefined;
-  /** As in NextRequest. */
+  /** See NextRequest.heard_version. */
   heardVersion?: Version | undefined;
 }
 
 export interface AdvanceResponse {
-  /** Where the counter stands now: at or above `to`. */
+  /** The resulting value of the counter; at least `to`. */
   seq: bigint;
   /** The epoch of the section. */
   epoch: bigint;
-  /** The newest table. Absent: the caller's is as new, or a delta does. */
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
     | RoutingTable
     | undefined;
-  /** What makes the caller's table the newest. Absent: it is, or the whole table comes. */
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
   routingDelta?: RoutingDelta | undefined;
 }
 
-/** Operations on 1 to 1,024 uids: column by column, one value for each operation. */
+/** A batch of 1 to 1,024 operations in columns. Operation i consists of uids[i], counts[i] and an optional floor. */
 export interface OpsFrame {
-  /** Chosen by the caller; no two frames of a stream that are not answered yet share one. */
+  /** An id chosen by the caller. It must be unique among the unanswered frames of the stream. */
   id: number;
-  /** The caller's table version. Absent: it has none and gets one. */
+  /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:
     | Version
     | undefined;
-  /** As in NextRequest. */
+  /** See NextRequest.heard_version. */
   heardVersion?:
     | Version
     | undefined;
-  /** As in NextRequest, for all operations. */
+  /** See NextRequest.strict. Applies to all operations. */
   strict: boolean;
-  /** Milliseconds that the caller waits for the answers, at most 10,000. 0: 1,000. */
+  /** How long the caller waits for the results, at most 10,000. 0 means 1,000. */
   timeoutMs: number;
   /** The user keys; a uid may repeat. */
   uids: bigint[];
-  /** For each uid how many neighbouring numbers, at most 1,000,000. 0: none, the answer is the last number handed out. Empty: 1 for each. */
+  /**
+   * For each uid, how many consecutive numbers to hand out, at most 1,000,000. A count of 0 reads the last number, like
+   * Current. Empty: 1 for each uid.
+   */
   counts: number[];
-  /** The highest numbers that the caller has seen, 0: none. One for each operation, or those that `floor_places` says. */
+  /** The highest number that the caller has seen, or 0, for each operation or for those in `floor_places`. */
   floors: bigint[];
-  /** The trace that a caller of these operations belongs to, as the header `traceparent` of W3C Trace Context. Empty: none that is sampled. */
+  /** The W3C `traceparent` of one of the operations. Empty if none of them is sampled. */
   traceparent: string;
-  /** Which operation each floor is for, by its place in the frame, ascending; the others have none. Empty: all, in order. */
+  /**
+   * For each floor, the index of its operation, ascending. Other operations have no floor. Empty: `floors`, if any,
+   * covers all operations in order.
+   */
   floorPlaces: number[];
 }
 
 /**
- * Answers to operations of one frame. What can be answered at once comes in one reply, the others in later ones; each operation is
- * answered once.
+ * Results for the operations of one frame. The first reply carries all results that are available immediately, and
+ * later replies carry the rest. Each operation gets exactly one result.
  */
 export interface OpsReply {
-  /** The frame. */
+  /** The id of the frame. */
   id: number;
-  /** Which operations this reply answers, by their place in the frame, ascending. Empty: all, in order. */
+  /** The indexes in the frame of the operations that this reply answers, ascending. Empty: all, in order. */
   places: number[];
-  /** The epoch of the sections that the numbers were taken in. 0: see `epochs`, or nothing was taken. */
+  /** The section epoch that all results share. 0 if `epochs` is set or no operation succeeded. */
   epoch: bigint;
-  /** For each answer the epoch of its section. Empty: `epoch` for all. */
+  /** The section epoch of each result. Empty: `epoch` applies to all. */
   epochs: bigint[];
   /**
-   * For each answer the first number handed out; where `counts` was 0, the last one handed out before, 0 when there is none. 0 also
-   * where it failed.
+   * For each result, the first number handed out. For a count of 0, the last number handed out before, or 0 if there is
+   * none. Also 0 for a failed operation.
    */
   seqs: bigint[];
-  /** Operations whose `seq` is only an upper bound of what was handed out before the section changed hands, by place in the frame. */
+  /** The indexes in the frame of the operations whose result is only an upper bound. See CurrentResponse.exact. */
   inexact: number[];
-  /** Operations that failed, by reason. An operation is in at most one of them. */
+  /** The failed operations, grouped by error. An operation appears at most once. */
   errors: OpError[];
-  /** The newest table. Absent: the caller's is as new, this stream has brought it before, or a delta does. */
+  /**
+   * The newest routing table. Absent if the caller's is up to date, this stream already carried it, or `routing_delta`
+   * is set.
+   */
   routing?:
     | RoutingTable
     | undefined;
-  /** What makes the caller's table the newest. Absent: it is, or the whole table comes. */
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
   routingDelta?: RoutingDelta | undefined;
 }
 
 export interface OpError {
-  /** Which operations failed, by their place in the frame. Empty: all that this reply answers. */
+  /** The indexes in the frame of the failed operations. Empty: all operations that this reply answers. */
   places: number[];
-  /** Why, for each of them. */
+  /** The error that these operations share. */
   error?: ErrorDetail | undefined;
 }
 
 export interface GetRouteRequest {
-  /** The caller's table version. Absent: it has none. */
+  /** The version of the caller's routing table. Absent: it has none. */
   routingVersion?:
     | Version
     | undefined;
@@ -228,15 +247,15 @@ export interface GetRouteRequest {
 }
 
 export interface GetRouteResponse {
-  /** The newest table this node knows. Absent: the caller's is as new, or a delta does. */
+  /** This node's newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
     | RoutingTable
     | undefined;
-  /** What makes the caller's table the newest. Absent: it is, or the whole table comes. */
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
   routingDelta?:
     | RoutingDelta
     | undefined;
-  /** All sets. Absent: the caller's map is as new, or there is only this set. */
+  /** The set map. Absent if the caller's is up to date or there is only this set. */
   sets?: SetMap | undefined;
 }
 
@@ -1701,14 +1720,14 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
 };
 
 /**
- * Numbers for uids. Every uid has a counter of its own; it only grows; gaps are allowed.
+ * Hands out sequence numbers. Each uid has its own counter, which only increases and may skip numbers.
  *
- * Retrying any of these calls is safe: a lost reply costs a gap, never a repeat.
- * Exchange is the same for callers with many calls under way; the unary ones are for everybody else.
+ * Every call is safe to retry, because a lost response causes a gap and never a duplicate. The unary methods are the
+ * simplest to use. Exchange is more efficient for clients with many concurrent calls.
  */
 export type SeqServiceService = typeof SeqServiceService;
 export const SeqServiceService = {
-  /** Hands out `count` neighbouring numbers for one uid. */
+  /** Hands out `count` consecutive numbers for one uid. */
   next: {
     path: "/seqsvr.v1.SeqService/Next" as const,
     requestStream: false as const,
@@ -1718,7 +1737,7 @@ export const SeqServiceService = {
     responseSerialize: (value: NextResponse): Buffer => Buffer.from(NextResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): NextResponse => NextResponse.decode(value),
   },
-  /** Hands out one number for each of many uids, all served by this AllocSvr; each item succeeds or fails alone. */
+  /** Hands out one number for each of many uids that this AllocSvr serves. Each item succeeds or fails independently. */
   nextMany: {
     path: "/seqsvr.v1.SeqService/NextMany" as const,
     requestStream: false as const,
@@ -1728,7 +1747,7 @@ export const SeqServiceService = {
     responseSerialize: (value: NextManyResponse): Buffer => Buffer.from(NextManyResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): NextManyResponse => NextManyResponse.decode(value),
   },
-  /** The last number handed out for a uid. Allocates nothing. */
+  /** Returns the last number handed out for a uid, without allocating one. */
   current: {
     path: "/seqsvr.v1.SeqService/Current" as const,
     requestStream: false as const,
@@ -1738,7 +1757,7 @@ export const SeqServiceService = {
     responseSerialize: (value: CurrentResponse): Buffer => Buffer.from(CurrentResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CurrentResponse => CurrentResponse.decode(value),
   },
-  /** Lifts the counter of a uid to a number, forward only: the next number is above it. Repeating it changes nothing. */
+  /** Advances the counter of a uid, so that its next number is above `to`. Never moves it back. Idempotent. */
   advance: {
     path: "/seqsvr.v1.SeqService/Advance" as const,
     requestStream: false as const,
@@ -1749,8 +1768,8 @@ export const SeqServiceService = {
     responseDeserialize: (value: Buffer): AdvanceResponse => AdvanceResponse.decode(value),
   },
   /**
-   * Many calls in few messages, for as long as the caller likes. Each operation of a frame succeeds or fails alone; a frame that
-   * breaks a rule as a whole ends the stream.
+   * Carries batches of Next and Current operations on a long-lived stream. Each operation succeeds or fails
+   * independently, but an invalid frame ends the stream.
    */
   exchange: {
     path: "/seqsvr.v1.SeqService/Exchange" as const,
@@ -1764,23 +1783,23 @@ export const SeqServiceService = {
 } as const;
 
 export interface SeqServiceServer extends UntypedServiceImplementation {
-  /** Hands out `count` neighbouring numbers for one uid. */
+  /** Hands out `count` consecutive numbers for one uid. */
   next: handleUnaryCall<NextRequest, NextResponse>;
-  /** Hands out one number for each of many uids, all served by this AllocSvr; each item succeeds or fails alone. */
+  /** Hands out one number for each of many uids that this AllocSvr serves. Each item succeeds or fails independently. */
   nextMany: handleUnaryCall<NextManyRequest, NextManyResponse>;
-  /** The last number handed out for a uid. Allocates nothing. */
+  /** Returns the last number handed out for a uid, without allocating one. */
   current: handleUnaryCall<CurrentRequest, CurrentResponse>;
-  /** Lifts the counter of a uid to a number, forward only: the next number is above it. Repeating it changes nothing. */
+  /** Advances the counter of a uid, so that its next number is above `to`. Never moves it back. Idempotent. */
   advance: handleUnaryCall<AdvanceRequest, AdvanceResponse>;
   /**
-   * Many calls in few messages, for as long as the caller likes. Each operation of a frame succeeds or fails alone; a frame that
-   * breaks a rule as a whole ends the stream.
+   * Carries batches of Next and Current operations on a long-lived stream. Each operation succeeds or fails
+   * independently, but an invalid frame ends the stream.
    */
   exchange: handleBidiStreamingCall<OpsFrame, OpsReply>;
 }
 
 export interface SeqServiceClient extends Client {
-  /** Hands out `count` neighbouring numbers for one uid. */
+  /** Hands out `count` consecutive numbers for one uid. */
   next(request: NextRequest, callback: (error: ServiceError | null, response: NextResponse) => void): ClientUnaryCall;
   next(
     request: NextRequest,
@@ -1793,7 +1812,7 @@ export interface SeqServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: NextResponse) => void,
   ): ClientUnaryCall;
-  /** Hands out one number for each of many uids, all served by this AllocSvr; each item succeeds or fails alone. */
+  /** Hands out one number for each of many uids that this AllocSvr serves. Each item succeeds or fails independently. */
   nextMany(
     request: NextManyRequest,
     callback: (error: ServiceError | null, response: NextManyResponse) => void,
@@ -1809,7 +1828,7 @@ export interface SeqServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: NextManyResponse) => void,
   ): ClientUnaryCall;
-  /** The last number handed out for a uid. Allocates nothing. */
+  /** Returns the last number handed out for a uid, without allocating one. */
   current(
     request: CurrentRequest,
     callback: (error: ServiceError | null, response: CurrentResponse) => void,
@@ -1825,7 +1844,7 @@ export interface SeqServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: CurrentResponse) => void,
   ): ClientUnaryCall;
-  /** Lifts the counter of a uid to a number, forward only: the next number is above it. Repeating it changes nothing. */
+  /** Advances the counter of a uid, so that its next number is above `to`. Never moves it back. Idempotent. */
   advance(
     request: AdvanceRequest,
     callback: (error: ServiceError | null, response: AdvanceResponse) => void,
@@ -1842,8 +1861,8 @@ export interface SeqServiceClient extends Client {
     callback: (error: ServiceError | null, response: AdvanceResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Many calls in few messages, for as long as the caller likes. Each operation of a frame succeeds or fails alone; a frame that
-   * breaks a rule as a whole ends the stream.
+   * Carries batches of Next and Current operations on a long-lived stream. Each operation succeeds or fails
+   * independently, but an invalid frame ends the stream.
    */
   exchange(): ClientDuplexStream<OpsFrame, OpsReply>;
   exchange(options: Partial<CallOptions>): ClientDuplexStream<OpsFrame, OpsReply>;
@@ -1856,10 +1875,10 @@ export const SeqServiceClient = makeGenericClientConstructor(SeqServiceService, 
   serviceName: string;
 };
 
-/** The routing table, from any AllocSvr or StoreSvr: how a client or a tool without a table begins. */
+/** Provides the routing table. Every AllocSvr and StoreSvr serves it, so a client can start from any node. */
 export type RouteServiceService = typeof RouteServiceService;
 export const RouteServiceService = {
-  /** Answers with the table unless the caller's is as new. */
+  /** Returns the routing table unless the caller's is up to date. */
   getRoute: {
     path: "/seqsvr.v1.RouteService/GetRoute" as const,
     requestStream: false as const,
@@ -1872,12 +1891,12 @@ export const RouteServiceService = {
 } as const;
 
 export interface RouteServiceServer extends UntypedServiceImplementation {
-  /** Answers with the table unless the caller's is as new. */
+  /** Returns the routing table unless the caller's is up to date. */
   getRoute: handleUnaryCall<GetRouteRequest, GetRouteResponse>;
 }
 
 export interface RouteServiceClient extends Client {
-  /** Answers with the table unless the caller's is as new. */
+  /** Returns the routing table unless the caller's is up to date. */
   getRoute(
     request: GetRouteRequest,
     callback: (error: ServiceError | null, response: GetRouteResponse) => void,

@@ -25,15 +25,15 @@ import { ErrorDetail, Geometry, RoutingTable, SetMap, Version } from "./common.j
 export interface RegisterRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of this process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
   /** host:port that clients dial. */
   address: string;
   /** Failure domain. Empty: none. */
   zone: string;
-  /** The cluster that the caller believes in. Empty: it takes what it finds. */
+  /** The cluster id that the caller expects. Empty: any cluster. */
   clusterId: string;
-  /** The newest level of a cluster that the caller knows. Absent: it is 0.1.0, which knows none. */
+  /** The highest cluster level that the caller supports. Absent in release 0.1.0. */
   knownLevel?: number | undefined;
 }
 
@@ -44,23 +44,23 @@ export interface RegisterResponse {
   geometry?:
     | Geometry
     | undefined;
-  /** How far one raise lifts max_seq when nothing is known about the rate. */
+  /** The size of a raise while the call rate is unknown. */
   raiseBy: bigint;
-  /** The committed lease arithmetic. Never absent. */
+  /** The committed lease terms. Never absent. */
   lease?: LeaseTerms | undefined;
 }
 
-/** The committed lease arithmetic. */
+/** The timing parameters of leases. */
 export interface LeaseTerms {
-  /** How long one renewal lets the caller serve, in ms, from when it sent the renewal. */
+  /** How long an AllocSvr may serve after sending a successful renewal. */
   leaseMs: number;
-  /** How far the rate of a clock may be off, in parts per million. */
+  /** The maximum error of a clock's rate, in parts per million. */
   driftPpm: number;
-  /** What the arbiter adds to its wait, in ms. */
+  /** The safety margin that the arbiter adds to its wait. */
   marginMs: number;
   /**
-   * How long the arbiter waits after the last renewal it could have answered, in ms. It follows from the other three, but
-   * for a while after the lease was lowered it is still that of the former lease. Never 0.
+   * How long the arbiter waits after the last renewal that it could have granted. It is derived from the other three
+   * fields, but keeps its previous value for a while after the lease is shortened. Never 0.
    */
   waitMs: number;
 }
@@ -68,107 +68,110 @@ export interface LeaseTerms {
 export interface RenewRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** The caller's table version. Absent: none. */
+  /** The version of the caller's routing table. Absent: none. */
   routingVersion?:
     | Version
     | undefined;
-  /** The hottest sections of the caller, at most 1,000. Those that are not named count as idle. */
+  /** The caller's busiest sections, at most 1,000. All others count as idle. */
   loads: SectionLoad[];
-  /** Numbers of the caller's windows that it has not handed out yet, added up over its sections: what is skipped if it is gone now. */
+  /** The unused numbers in all of the caller's windows, which would be skipped if it crashed now. */
   unusedCount: bigint;
-  /** The newest level of a cluster that the caller knows. Absent: it is 0.1.0, which knows none. */
+  /** The highest cluster level that the caller supports. Absent in release 0.1.0. */
   knownLevel?: number | undefined;
 }
 
 export interface SectionLoad {
   /** The section, counted from 0 within the set. */
   section: number;
-  /** Calls a second, measured over the last seconds. */
+  /** The call rate over the last few seconds. */
   callsPerSecond: number;
 }
 
 export interface RenewResponse {
-  /** The committed lease arithmetic, as of this renewal. Never absent. */
+  /** The committed lease terms, as of this renewal. Never absent. */
   lease?:
     | LeaseTerms
     | undefined;
-  /** The newest table with the caller's windows. Absent: the caller's is as new. */
+  /** The newest routing table with the caller's windows. Absent if the caller's table is up to date. */
   assignment?: Assignment | undefined;
 }
 
-/** A table and what it means for one incarnation. */
+/** A routing table and the sections that it assigns to one incarnation. */
 export interface Assignment {
-  /** The table. Never absent. */
+  /** The routing table. Never absent. */
   routing?:
     | RoutingTable
     | undefined;
   /** The windows of every section that the incarnation owns in this table, in section order. */
   windows: WindowRun[];
-  /** Sections that a planned move is to bring to this incarnation, in section order: it may copy their counters in advance. */
+  /**
+   * The ranges that planned moves will bring to this incarnation, in section order. It may copy their counters in
+   * advance.
+   */
   incoming: IncomingRun[];
-  /** All sets. Absent: there is only this one. */
+  /** The set map. Absent: there is only this set. */
   sets?: SetMap | undefined;
 }
 
-/** Neighbouring sections of one owner that a planned move is to bring. */
+/** A range of sections that a planned move will bring from one owner. */
 export interface IncomingRun {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The epoch of the present owner. Never 0. */
+  /** The epoch of the current owner. Never 0. */
   epoch: bigint;
-  /** The present owner. */
+  /** The current owner. */
   fromAllocId: string;
-  /** host:port of the present owner. */
+  /** host:port of the current owner. */
   fromAddress: string;
 }
 
 /**
- * The counters that the former owner of a section left behind: whoever opens the next epoch may install them, once, before its
- * first answer, if they have this digest.
+ * Identifies the counters that a section's previous owner left behind. The owner of the next epoch may install them
+ * once, before it serves the section, if their digest matches (allocation rule 16).
  */
 export interface Handoff {
   /** The epoch that ended. Never 0. */
   epoch: bigint;
   /** SHA-256 of the counters, 32 bytes. */
   digest: Buffer;
-  /** The AllocSvr that has them. */
+  /** The AllocSvr that holds the counters. */
   fromAllocId: string;
-  /** host:port of it, as of its newest run. Empty: it is not registered any more. */
+  /** host:port of that AllocSvr's newest incarnation. Empty if it is no longer registered. */
   fromAddress: string;
 }
 
-/** Neighbouring sections of one owner with equal numbers. */
+/** A range of sections with the same owner, epoch and window. */
 export interface WindowRun {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** Counts the owners of these sections. Never 0: they have one. */
+  /** Increases with each change of owner. Never 0. */
   epoch: bigint;
-  /** Whatever was handed out in former epochs lies at or below it; this epoch hands out numbers above it. */
+  /** All numbers of earlier epochs are at or below this value. This epoch hands out numbers above it. */
   base: bigint;
   /** Committed ceiling: numbers up to it, inclusive, may be handed out. */
   maxSeq: bigint;
-  /** The sections are wanted elsewhere: hand them over, seal them and release them. */
+  /** If true, a move is planned, and the owner must hand off, seal and release the sections. */
   leaving: boolean;
   /** The counters that may be installed. Absent: none; every counter begins at base. */
   handoff?:
     | Handoff
     | undefined;
-  /** The AllocSvr that is to have them, when leaving. */
+  /** The successor, if `leaving` is set. */
   nextAllocId: string;
 }
 
 export interface WatchRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** The caller's table version: only newer ones are pushed. Absent: none. */
+  /** The caller's routing version. Only newer tables are pushed. Absent: it has no table. */
   routingVersion?: Version | undefined;
 }
 
@@ -180,85 +183,88 @@ export interface WatchResponse {
 export interface RaiseRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** At most 10,000. */
+  /** At most 10,000 raises. */
   raises: Raise[];
 }
 
 export interface Raise {
   /** The section, counted from 0 within the set. */
   section: number;
-  /** The epoch that the caller owns the section in; another one is refused. */
+  /** The epoch in which the caller owns the section. The raise is rejected unless it is the current one. */
   epoch: bigint;
-  /** The wanted max_seq. What is already at or above it stays. */
+  /** The requested max_seq. A higher max_seq is unchanged. */
   to: bigint;
 }
 
 export interface RaiseResponse {
-  /** One for each raise asked, in the order asked. */
+  /** One outcome for each raise, in request order. */
   outcomes: RaiseOutcome[];
 }
 
 export interface RaiseOutcome {
-  /** The committed max_seq after the entry. 0: refused. */
+  /** The committed max_seq, or 0 if the raise was rejected. */
   maxSeq: bigint;
-  /** Why it was refused. Absent when it was not. */
+  /** Set only if the raise was rejected. */
   error?: ErrorDetail | undefined;
 }
 
 export interface ReleaseRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** The generation of the table that the caller served by. */
+  /** The generation of the caller's routing table. */
   generation: bigint;
-  /** At most 50,000. */
+  /** At most 50,000 ranges. */
   releases: ReleasedRun[];
 }
 
-/** Neighbouring sections of one epoch with one true maximum. */
+/** A range of sections with the same epoch and true_max. */
 export interface ReleasedRun {
-  /** The first of these sections, counted from 0 within the set. */
+  /** The first section of the range, counted from 0 within the set. */
   firstSection: number;
-  /** Never 0. */
+  /** The number of sections. Never 0. */
   sectionCount: number;
-  /** The epoch that ends; another one than the current is refused. */
+  /** The epoch that ends. The release is rejected unless it is the current one. */
   epoch: bigint;
   /** The highest number handed out in the section, or its base: base <= true_max <= max_seq. */
   trueMax: bigint;
-  /** SHA-256 of the counters, 32 bytes, of one section alone. Empty: there is nothing to hand over. */
+  /** SHA-256 of the counters, 32 bytes; allowed only for a single section. Empty: no counters to hand off. */
   digest: Buffer;
 }
 
 export interface ReleaseResponse {
   /** How many sections were released. */
   releasedCount: number;
-  /** How many were refused: they were no longer the caller's, or the numbers were impossible. */
+  /** How many sections were rejected, because the caller no longer owned them or true_max was out of bounds. */
   refusedCount: number;
 }
 
 export interface DrainRequest {
   /** The AllocSvr that is about to stop. */
   allocId: string;
-  /** The run of it, 32 hex digits. */
+  /** The AllocSvr's incarnation, 32 hex digits. */
   incarnation: string;
 }
 
 export interface DrainResponse {
-  /** The newest table, and what the caller must still seal and release. */
+  /** The newest routing table, with the sections that the caller must still seal and release. */
   assignment?:
     | Assignment
     | undefined;
-  /** AllocSvrs that could take over: joined, and heard of within their lease. 0: whatever the caller has goes to nobody. */
+  /**
+   * The number of joined AllocSvrs with a current lease that could take over. If it is 0, the caller's sections will
+   * have no owner.
+   */
   successorCount: number;
 }
 
 export interface LoadRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
 }
 
@@ -270,30 +276,30 @@ export interface LoadResponse {
 export interface ConfirmRequest {
   /** The AllocSvr's name, unique within the set. */
   allocId: string;
-  /** 128 random bits of the AllocSvr's process start, 32 hex digits. */
+  /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** What it believes to own, at most 10,000. */
+  /** The sections to confirm, at most 10,000. */
   sections: OwnedSection[];
 }
 
 export interface OwnedSection {
   /** The section, counted from 0 within the set. */
   section: number;
-  /** The epoch that the caller owns it in. */
+  /** The epoch in which the caller owns the section. */
   epoch: bigint;
 }
 
 export interface ConfirmResponse {
-  /** For each section asked, in the order asked: true when the caller owns it in that epoch. */
+  /** For each section, in request order, whether the caller owns it in that epoch. */
   owned: boolean[];
 }
 
 export interface ReportDeathRequest {
   /** The AllocSvr whose process ended. */
   allocId: string;
-  /** The run that ended, as fixed when it was spawned, 32 hex digits. */
+  /** The incarnation that exited, as assigned when it was spawned; 32 hex digits. */
   incarnation: string;
-  /** Who saw it and how it ended, for the audit trail. */
+  /** The reporter and the cause of the exit, for the audit trail. */
   reason: string;
 }
 
@@ -2280,10 +2286,10 @@ export const ReportDeathResponse: MessageFns<ReportDeathResponse> = {
   },
 };
 
-/** Durable state for AllocSvrs. Every call names the incarnation: one run of an AllocSvr process. */
+/** Durable state for AllocSvrs. Every call names an incarnation, which is one life of an AllocSvr process. */
 export type StoreServiceService = typeof StoreServiceService;
 export const StoreServiceService = {
-  /** Makes an incarnation known. It supersedes any former incarnation of the same AllocSvr. */
+  /** Registers an incarnation, superseding any earlier incarnation of the same AllocSvr. */
   register: {
     path: "/seqsvr.v1.StoreService/Register" as const,
     requestStream: false as const,
@@ -2294,8 +2300,8 @@ export const StoreServiceService = {
     responseDeserialize: (value: Buffer): RegisterResponse => RegisterResponse.decode(value),
   },
   /**
-   * Renews the lease by reading the routing table; answered only after a quorum confirmed the leader, in a round
-   * that began after this request was received. The lease counts from when the caller SENT the request.
+   * Renews the lease and reads the routing table. The leader first confirms its leadership with a quorum, in a round
+   * that starts after it received the request. The lease counts from when the caller SENT the request.
    */
   renew: {
     path: "/seqsvr.v1.StoreService/Renew" as const,
@@ -2306,7 +2312,7 @@ export const StoreServiceService = {
     responseSerialize: (value: RenewResponse): Buffer => Buffer.from(RenewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RenewResponse => RenewResponse.decode(value),
   },
-  /** Pushes each new table at once. A push never extends a lease. */
+  /** Pushes each new routing table immediately. A push never extends a lease. */
   watch: {
     path: "/seqsvr.v1.StoreService/Watch" as const,
     requestStream: false as const,
@@ -2316,7 +2322,7 @@ export const StoreServiceService = {
     responseSerialize: (value: WatchResponse): Buffer => Buffer.from(WatchResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): WatchResponse => WatchResponse.decode(value),
   },
-  /** Raises the max_seq of sections that this incarnation owns. Idempotent; answered after commit. */
+  /** Raises the max_seq of sections that this incarnation owns. Idempotent. Returns after the commit. */
   raise: {
     path: "/seqsvr.v1.StoreService/Raise" as const,
     requestStream: false as const,
@@ -2326,7 +2332,7 @@ export const StoreServiceService = {
     responseSerialize: (value: RaiseResponse): Buffer => Buffer.from(RaiseResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RaiseResponse => RaiseResponse.decode(value),
   },
-  /** Gives sections back, with their true maximum. Retires the epoch; answered after commit. */
+  /** Releases sections, records their highest numbers and retires their epoch. Returns after the commit. */
   release: {
     path: "/seqsvr.v1.StoreService/Release" as const,
     requestStream: false as const,
@@ -2336,7 +2342,7 @@ export const StoreServiceService = {
     responseSerialize: (value: ReleaseResponse): Buffer => Buffer.from(ReleaseResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReleaseResponse => ReleaseResponse.decode(value),
   },
-  /** Says that the caller is about to stop: it gets no further sections. Answered after commit, with what it still owns. */
+  /** Marks the caller as draining, so that it receives no new sections. Returns what it still owns after the commit. */
   drain: {
     path: "/seqsvr.v1.StoreService/Drain" as const,
     requestStream: false as const,
@@ -2357,8 +2363,8 @@ export const StoreServiceService = {
     responseDeserialize: (value: Buffer): LoadResponse => LoadResponse.decode(value),
   },
   /**
-   * Says which of some sections this incarnation still owns, confirmed by a quorum in a round that began after this request
-   * was received: what STRICT calls rest on.
+   * Reports which of the given sections this incarnation still owns. A quorum confirms the result in a round that
+   * starts after the request was received. STRICT calls rely on this.
    */
   confirm: {
     path: "/seqsvr.v1.StoreService/Confirm" as const,
@@ -2369,7 +2375,10 @@ export const StoreServiceService = {
     responseSerialize: (value: ConfirmResponse): Buffer => Buffer.from(ConfirmResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ConfirmResponse => ConfirmResponse.decode(value),
   },
-  /** A supervisor saw the process of an incarnation end: its lease need not be waited out. Answered after commit. */
+  /**
+   * Reports that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. Returns
+   * after the commit.
+   */
   reportDeath: {
     path: "/seqsvr.v1.StoreService/ReportDeath" as const,
     requestStream: false as const,
@@ -2382,34 +2391,37 @@ export const StoreServiceService = {
 } as const;
 
 export interface StoreServiceServer extends UntypedServiceImplementation {
-  /** Makes an incarnation known. It supersedes any former incarnation of the same AllocSvr. */
+  /** Registers an incarnation, superseding any earlier incarnation of the same AllocSvr. */
   register: handleUnaryCall<RegisterRequest, RegisterResponse>;
   /**
-   * Renews the lease by reading the routing table; answered only after a quorum confirmed the leader, in a round
-   * that began after this request was received. The lease counts from when the caller SENT the request.
+   * Renews the lease and reads the routing table. The leader first confirms its leadership with a quorum, in a round
+   * that starts after it received the request. The lease counts from when the caller SENT the request.
    */
   renew: handleUnaryCall<RenewRequest, RenewResponse>;
-  /** Pushes each new table at once. A push never extends a lease. */
+  /** Pushes each new routing table immediately. A push never extends a lease. */
   watch: handleServerStreamingCall<WatchRequest, WatchResponse>;
-  /** Raises the max_seq of sections that this incarnation owns. Idempotent; answered after commit. */
+  /** Raises the max_seq of sections that this incarnation owns. Idempotent. Returns after the commit. */
   raise: handleUnaryCall<RaiseRequest, RaiseResponse>;
-  /** Gives sections back, with their true maximum. Retires the epoch; answered after commit. */
+  /** Releases sections, records their highest numbers and retires their epoch. Returns after the commit. */
   release: handleUnaryCall<ReleaseRequest, ReleaseResponse>;
-  /** Says that the caller is about to stop: it gets no further sections. Answered after commit, with what it still owns. */
+  /** Marks the caller as draining, so that it receives no new sections. Returns what it still owns after the commit. */
   drain: handleUnaryCall<DrainRequest, DrainResponse>;
   /** Reads the windows of the sections that this incarnation owns, confirmed by a quorum. */
   load: handleUnaryCall<LoadRequest, LoadResponse>;
   /**
-   * Says which of some sections this incarnation still owns, confirmed by a quorum in a round that began after this request
-   * was received: what STRICT calls rest on.
+   * Reports which of the given sections this incarnation still owns. A quorum confirms the result in a round that
+   * starts after the request was received. STRICT calls rely on this.
    */
   confirm: handleUnaryCall<ConfirmRequest, ConfirmResponse>;
-  /** A supervisor saw the process of an incarnation end: its lease need not be waited out. Answered after commit. */
+  /**
+   * Reports that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. Returns
+   * after the commit.
+   */
   reportDeath: handleUnaryCall<ReportDeathRequest, ReportDeathResponse>;
 }
 
 export interface StoreServiceClient extends Client {
-  /** Makes an incarnation known. It supersedes any former incarnation of the same AllocSvr. */
+  /** Registers an incarnation, superseding any earlier incarnation of the same AllocSvr. */
   register(
     request: RegisterRequest,
     callback: (error: ServiceError | null, response: RegisterResponse) => void,
@@ -2426,8 +2438,8 @@ export interface StoreServiceClient extends Client {
     callback: (error: ServiceError | null, response: RegisterResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Renews the lease by reading the routing table; answered only after a quorum confirmed the leader, in a round
-   * that began after this request was received. The lease counts from when the caller SENT the request.
+   * Renews the lease and reads the routing table. The leader first confirms its leadership with a quorum, in a round
+   * that starts after it received the request. The lease counts from when the caller SENT the request.
    */
   renew(
     request: RenewRequest,
@@ -2444,14 +2456,14 @@ export interface StoreServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RenewResponse) => void,
   ): ClientUnaryCall;
-  /** Pushes each new table at once. A push never extends a lease. */
+  /** Pushes each new routing table immediately. A push never extends a lease. */
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchResponse>;
   watch(
     request: WatchRequest,
     metadata?: Metadata,
     options?: Partial<CallOptions>,
   ): ClientReadableStream<WatchResponse>;
-  /** Raises the max_seq of sections that this incarnation owns. Idempotent; answered after commit. */
+  /** Raises the max_seq of sections that this incarnation owns. Idempotent. Returns after the commit. */
   raise(
     request: RaiseRequest,
     callback: (error: ServiceError | null, response: RaiseResponse) => void,
@@ -2467,7 +2479,7 @@ export interface StoreServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RaiseResponse) => void,
   ): ClientUnaryCall;
-  /** Gives sections back, with their true maximum. Retires the epoch; answered after commit. */
+  /** Releases sections, records their highest numbers and retires their epoch. Returns after the commit. */
   release(
     request: ReleaseRequest,
     callback: (error: ServiceError | null, response: ReleaseResponse) => void,
@@ -2483,7 +2495,7 @@ export interface StoreServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReleaseResponse) => void,
   ): ClientUnaryCall;
-  /** Says that the caller is about to stop: it gets no further sections. Answered after commit, with what it still owns. */
+  /** Marks the caller as draining, so that it receives no new sections. Returns what it still owns after the commit. */
   drain(
     request: DrainRequest,
     callback: (error: ServiceError | null, response: DrainResponse) => void,
@@ -2513,8 +2525,8 @@ export interface StoreServiceClient extends Client {
     callback: (error: ServiceError | null, response: LoadResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Says which of some sections this incarnation still owns, confirmed by a quorum in a round that began after this request
-   * was received: what STRICT calls rest on.
+   * Reports which of the given sections this incarnation still owns. A quorum confirms the result in a round that
+   * starts after the request was received. STRICT calls rely on this.
    */
   confirm(
     request: ConfirmRequest,
@@ -2531,7 +2543,10 @@ export interface StoreServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ConfirmResponse) => void,
   ): ClientUnaryCall;
-  /** A supervisor saw the process of an incarnation end: its lease need not be waited out. Answered after commit. */
+  /**
+   * Reports that a supervisor saw an incarnation exit, so the arbiter need not wait for its lease to expire. Returns
+   * after the commit.
+   */
   reportDeath(
     request: ReportDeathRequest,
     callback: (error: ServiceError | null, response: ReportDeathResponse) => void,

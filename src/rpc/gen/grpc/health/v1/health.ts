@@ -34,7 +34,7 @@ export const HealthCheckResponse_ServingStatus = {
   UNKNOWN: 0,
   SERVING: 1,
   NOT_SERVING: 2,
-  /** SERVICE_UNKNOWN - Only in Watch: the service is not known here. */
+  /** SERVICE_UNKNOWN - The service is unknown. Used only by Watch. */
   SERVICE_UNKNOWN: 3,
   UNRECOGNIZED: -1,
 } as const;
@@ -144,7 +144,7 @@ export const HealthCheckResponse: MessageFns<HealthCheckResponse> = {
 
 export type HealthService = typeof HealthService;
 export const HealthService = {
-  /** Whether one service of this server, or the whole server, can serve now. */
+  /** Returns the current status of one service, or of the whole server. */
   check: {
     path: "/grpc.health.v1.Health/Check" as const,
     requestStream: false as const,
@@ -154,7 +154,7 @@ export const HealthService = {
     responseSerialize: (value: HealthCheckResponse): Buffer => Buffer.from(HealthCheckResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HealthCheckResponse => HealthCheckResponse.decode(value),
   },
-  /** The same, told again with each change. */
+  /** Streams the current status and every later change. */
   watch: {
     path: "/grpc.health.v1.Health/Watch" as const,
     requestStream: false as const,
@@ -167,14 +167,14 @@ export const HealthService = {
 } as const;
 
 export interface HealthServer extends UntypedServiceImplementation {
-  /** Whether one service of this server, or the whole server, can serve now. */
+  /** Returns the current status of one service, or of the whole server. */
   check: handleUnaryCall<HealthCheckRequest, HealthCheckResponse>;
-  /** The same, told again with each change. */
+  /** Streams the current status and every later change. */
   watch: handleServerStreamingCall<HealthCheckRequest, HealthCheckResponse>;
 }
 
 export interface HealthClient extends Client {
-  /** Whether one service of this server, or the whole server, can serve now. */
+  /** Returns the current status of one service, or of the whole server. */
   check(
     request: HealthCheckRequest,
     callback: (error: ServiceError | null, response: HealthCheckResponse) => void,
@@ -190,7 +190,7 @@ export interface HealthClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: HealthCheckResponse) => void,
   ): ClientUnaryCall;
-  /** The same, told again with each change. */
+  /** Streams the current status and every later change. */
   watch(request: HealthCheckRequest, options?: Partial<CallOptions>): ClientReadableStream<HealthCheckResponse>;
   watch(
     request: HealthCheckRequest,

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { projectRoot } from '../project-root.js';
 
-/** The grpc-js of a stage says that it is this. */
-export const STRANGE_VERSION = '1.99.0';
+/** The grpc-js of a fixture says that it is this. */
+export const UNKNOWN_VERSION = '1.99.0';
 /** What src/rpc/server/grpc-internals.ts needs of grpc-js beyond what is documented. */
 const INTERNALS = /(?<!-)\b(?:http2Servers|onStreamOpened|incomingEncoding|decoder)\b/g;
 const GRPC = join('node_modules', '@grpc', 'grpc-js');
@@ -15,7 +15,7 @@ const LEFT_OUT = /\.d\.ts$|\.map$|[\\/]\.[^\\/]+$/;
  * A copy of the built project in a temporary folder, whose grpc-js is one that nobody has seen yet: it does all that the installed one does, and keeps what
  * is its own under other names.
  */
-export class PlainStage {
+export class UnknownGrpcFixture {
   readonly root = mkdtempSync(join(tmpdir(), 'seqsvr-plain-grpc-'));
 
   constructor() {
@@ -27,7 +27,7 @@ export class PlainStage {
     this.#link(dirname(GRPC), 'grpc-js');
     cpSync(join(projectRoot, GRPC), join(this.root, GRPC), { recursive: true, filter: (path) => !LEFT_OUT.test(path) });
     const manifest = join(this.root, GRPC, 'package.json');
-    writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(/"version": ".*?"/, `"version": "${STRANGE_VERSION}"`));
+    writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(/"version": ".*?"/, `"version": "${UNKNOWN_VERSION}"`));
     this.#rename(join(this.root, GRPC, 'build', 'src'));
   }
 

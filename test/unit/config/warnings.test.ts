@@ -23,8 +23,8 @@ const textOf = (settings: Readonly<Record<string, string>>): string =>
     .join('');
 const examine = (settings: Readonly<Record<string, string>>) => examineConfig(textOf(settings), 'x.yaml');
 
-describe('doubtful values of a config file', () => {
-  /** What a file says, and what a doubt about it names; null: it means what it says. */
+describe('config warnings', () => {
+  /** What a file says, and what a warning about it names; null: it means what it says. */
   const rows: readonly [Readonly<Record<string, string>>, string, string, string | null][] = [
     [STORE, 'drift', '0.01', "got 0.01; write the unit, such as '1%'"],
     [STORE, 'drift', '1', 'got 1; write the unit'],
@@ -41,32 +41,32 @@ describe('doubtful values of a config file', () => {
     [STORE, 'dataDir', '~/seqsvr/n1', "a folder called '~' and not a home"],
     [STORE, 'dataDir', './~/seqsvr', null],
     [STORE, 'dataDir', '/data/a~', null],
-    [STORE, 'dataDir', '$HOME/seqsvr', 'no variables are filled in'],
-    [STORE, 'dataDir', '"%APPDATA%/seqsvr"', 'no variables are filled in'],
+    [STORE, 'dataDir', '$HOME/seqsvr', 'variables are not expanded'],
+    [STORE, 'dataDir', '"%APPDATA%/seqsvr"', 'variables are not expanded'],
     [STORE, 'dataDir', '/srv/Z\uFFFDrich', 'save the file as UTF-8'],
     [STORE, 'dataDir', '/srv/Zürich', null],
     [STORE, 'tls', '{ ca: ~/ca.crt, cert: c, key: k, peer: { ca: a, cert: c, key: k } }', 'tls.ca: names a folder'],
     [ALLOC, 'advertise', '${HOSTNAME}:26620', "got '${HOSTNAME}:26620'; write the host itself"],
     [ALLOC, 'advertise', '"%COMPUTERNAME%:1"', 'write the host itself'],
     [ALLOC, 'advertise', '<host>:1', 'write the host itself'],
-    [ALLOC, 'advertise', '10.0.0.256:1', "'10.0.0.256' is no name of a host and no address"],
-    [ALLOC, 'advertise', 'a/b:1', 'is no name of a host'],
-    [ALLOC, 'advertise', "'[1:2]:1'", 'is no name of a host'],
+    [ALLOC, 'advertise', '10.0.0.256:1', "'10.0.0.256' is neither a host name nor an IP address"],
+    [ALLOC, 'advertise', 'a/b:1', 'is neither a host name'],
+    [ALLOC, 'advertise', "'[1:2]:1'", 'is neither a host name'],
     [ALLOC, 'advertise', 'alloc_1.example:1', null],
     [ALLOC, 'advertise', "'[2001:db8::1]:1'", null],
     [ALLOC, 'advertise', 'zürich.example:1', null],
-    [ALLOC, 'stores', "['127.0.0.1:1', '$STORE:1']", 'stores.1: is taken as it stands'],
+    [ALLOC, 'stores', "['127.0.0.1:1', '$STORE:1']", 'stores.1: is used literally'],
     [ALLOC, 'limits', '{ operationsPerSecond: 50.000 }', 'limits.operationsPerSecond: is read as 50'],
   ];
   for (const [file, key, value, words] of rows) {
     it(`${words === null ? 'are not' : 'are'} ${key}: ${value}`, () => {
-      const { config, problems, doubts } = examine({ ...file, [key]: value });
+      const { config, problems, warnings } = examine({ ...file, [key]: value });
       expect(problems).to.deep.equal([]);
       expect(config).not.to.equal(undefined);
-      if (words === null) return expect(doubts).to.deep.equal([]);
-      expect(doubts).to.have.length(1);
+      if (words === null) return expect(warnings).to.deep.equal([]);
+      expect(warnings).to.have.length(1);
       const line = Object.keys({ ...file, [key]: value }).indexOf(key) + 1;
-      return expect(doubts.map(formatProblem).join())
+      return expect(warnings.map(formatProblem).join())
         .to.include(words)
         .and.to.match(new RegExp(`^x\\.yaml:${line}: ${key}`));
     });
@@ -98,11 +98,11 @@ describe('doubtful values of a config file', () => {
   for (const [listen, address, isFound] of ways) {
     it(`${isFound ? 'are not' : 'are'} a store that listens on ${listen} and is dialled at ${address}`, () => {
       const settings = { ...STORE, listen: `'${listen}'`, members: member(address) };
-      const { config, doubts } = examine(settings);
+      const { config, warnings } = examine(settings);
       expect(config).not.to.equal(undefined);
-      expect(doubts.map(({ line, key }) => [line, key])).to.deep.equal(isFound ? [] : [[8, 'members.0.address']]);
+      expect(warnings.map(({ line, key }) => [line, key])).to.deep.equal(isFound ? [] : [[8, 'members.0.address']]);
       // Something forwards: it is said once more, so it is meant.
-      expect(examine({ ...settings, advertise: `'${address}'` }).doubts).to.deep.equal([]);
+      expect(examine({ ...settings, advertise: `'${address}'` }).warnings).to.deep.equal([]);
     });
   }
 
@@ -111,8 +111,8 @@ describe('doubtful values of a config file', () => {
     const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) => /(^|\/)config\/.*\.yaml$/.test(name));
     expect(files).to.include.members(['config/store.yaml', 'config/alloc.yaml']);
     for (const file of files) {
-      const { problems, doubts } = examineConfig(readFileSync(join(folder, file), 'utf8'), file);
-      expect([...problems, ...doubts].map(formatProblem)).to.deep.equal([]);
+      const { problems, warnings } = examineConfig(readFileSync(join(folder, file), 'utf8'), file);
+      expect([...problems, ...warnings].map(formatProblem)).to.deep.equal([]);
     }
   });
 });

@@ -1,0 +1,59 @@
+import type { ArgumentsCamelCase, Argv } from 'yargs';
+
+/** The yargs definition of a top-level command. Its name and summary are in command-tree.ts. */
+export interface Command {
+  build(parser: Argv): Argv;
+  /** Receives the arguments that build() declared. */
+  handle(args: ArgumentsCamelCase): void;
+}
+
+/** Selects the action to run once parsing has finished, so that its failures are never reported as usage errors. */
+export type Choose = (run: () => number | Promise<number>) => void;
+
+/** Infers the handler's argument types from the builder. A command that has subcommands needs no handler. */
+export function defineCommand<Flags>(build: (parser: Argv) => Argv<Flags>, handle?: (args: ArgumentsCamelCase<Flags>) => void): Command {
+  return { build, handle: (args) => handle?.(args as ArgumentsCamelCase<Flags>) };
+}
+
+/** Marks a command without subcommands, so that an extra word is reported as an unknown argument. */
+export function asLeaf<Options>(command: Argv<Options>): Argv<Options> {
+  return command.strictCommands(false);
+}
+
+/** The maximum line length of a help page, in characters. */
+export const LINE_WIDTH_MAX = 120;
+
+/** The order of the parts of a help page. Unlisted titles take the position of ''. */
+const PART_ORDER = ['Examples:', 'Commands:', 'Positionals:', 'Options:', '', 'Connection:', 'Output:', 'General:'];
+
+/** Reorders the parts of a yargs help page and appends the related commands. */
+export function helpPage(text: string, seeAlso: readonly string[]): string {
+  const parts = text.trimEnd().split('\n\n');
+  const isTitled = (part: string): boolean => /^[A-Z][A-Za-z ]*:\n/.test(part);
+  const first = parts.findIndex(isTitled);
+  const last = parts.findLastIndex(isTitled);
+  const titled = parts.slice(first, last + 1).sort((one, other) => rankOf(one) - rankOf(other));
+  return `${[...parts.slice(0, first), ...titled, ...parts.slice(last + 1), wrapList('See also: ', seeAlso)].join('\n\n')}\n`;
+}
+
+function rankOf(part: string): number {
+  const rank = PART_ORDER.indexOf(part.slice(0, part.indexOf('\n')));
+  return rank === -1 ? PART_ORDER.indexOf('') : rank;
+}
+
+/** Formats a comma-separated list after a title, wrapped at LINE_WIDTH_MAX. */
+function wrapList(title: string, words: readonly string[]): string {
+  const lines = [title];
+  for (const [at, word] of words.entries()) {
+    const text = at === words.length - 1 ? word : `${word}, `;
+    const line = lines.at(-1) ?? '';
+    if (line.length + text.trimEnd().length <= LINE_WIDTH_MAX) lines[lines.length - 1] = line + text;
+    else lines.push(`${' '.repeat(title.length)}${text}`);
+  }
+  return lines.map((line) => line.trimEnd()).join('\n');
+}
+
+/** Extracts the flag names from a help page, without their dashes. */
+export function flagsIn(help: string): string[] {
+  return [...help.matchAll(/^ +(?:-\w, )?--([a-z][\w-]*)/gm)].map(([, flag = '']) => flag);
+}

@@ -1,0 +1,146 @@
+import { Canceller } from '../../base/cancellation.js';
+import { type Clock, sleep } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import type { Random } from '../../base/random.js';
+import type { CallOptions } from '../../rpc/client/channel.js';
+import { closedError } from '../errors.js';
+
+/** The timeout for fetching the table from one node. */
+const FETCH_TIMEOUT_MS = 1_000;
+/** The delay before another node is queried in parallel, so that the timeouts of dead seeds do not add up. */
+const HEDGE_MS = 100;
+/** The minimum interval between fetches, however many calls are waiting for a newer table. */
+const FETCH_INTERVAL_MIN_MS = 50;
+/** The maximum number of nodes from the table that one refresh queries in addition to the seeds. */
+const KNOWN_NODES_MAX = 8;
+
+interface RouteRefreshOptions {
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Fetches the table from one node. */
+  readonly fetchFrom: (address: string, options: CallOptions) => Promise<void>;
+  readonly seeds: () => readonly string[];
+  /** The addresses in the cached table. */
+  readonly known: () => readonly string[];
+  /** Failing nodes are queried last. */
+  readonly isFailing: (address: string) => boolean;
+  /** Called when no node returned a table. */
+  readonly onFailure: () => void;
+}
+
+/** Fetches the routing table from any node that responds. Concurrent callers share one fetch. */
+export class RouteRefresh {
+  readonly #options: RouteRefreshOptions;
+  readonly #canceller = new Canceller();
+  #running: Promise<SeqError | undefined> | undefined;
+  #startedAtMs = Number.NEGATIVE_INFINITY;
+  /** The number of fetches started. */
+  count = 0;
+
+  constructor(options: RouteRefreshOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Resolves with `undefined` once a node has responded, or with an error once all have failed. A retryable error is
+   * preferred. The error is always definite because a fetch allocates nothing, and it is `misdirected` only if every
+   * node belongs to another cluster.
+   */
+  refresh(): Promise<SeqError | undefined> {
+    this.#running ??= this.#fetchThrottled().finally(() => {
+      this.#running = undefined;
+    });
+    return this.#running;
+  }
+
+  get isRunning(): boolean {
+    return this.#running !== undefined;
+  }
+
+  /** Cancels the fetch in progress. */
+  close(): void {
+    this.#canceller.abort(closedError());
+  }
+
+  async #fetchThrottled(): Promise<SeqError | undefined> {
+    const { clock } = this.#options;
+    const earlyMs = this.#startedAtMs + FETCH_INTERVAL_MIN_MS - clock.nowMs();
+    if (earlyMs > 0) await sleep(clock, earlyMs, this.#canceller);
+    this.#startedAtMs = clock.nowMs();
+    this.count += 1;
+    const error = await this.#fetch();
+    if (error !== undefined) this.#options.onFailure();
+    return error;
+  }
+
+  #fetch(): Promise<SeqError | undefined> {
+    const { clock, fetchFrom } = this.#options;
+    const queue = this.#candidates();
+    const canceller = this.#canceller;
+    /** Cancels the outstanding requests when one succeeds or the client closes. */
+    const signal = new Canceller();
+    return new Promise((resolve, reject) => {
+      let isFinished = false;
+      let openCount = 0;
+      let lastError: SeqError | undefined;
+      let cancelHedge = (): void => undefined;
+      const onClose = (): void => signal.abort(canceller.reason);
+      const finish = (outcome: () => void): void => {
+        isFinished = true;
+        cancelHedge();
+        canceller.removeEventListener('abort', onClose);
+        outcome();
+        signal.abort(undefined);
+      };
+      const queryNext = (): void => {
+        cancelHedge();
+        if (isFinished) return;
+        const address = queue.shift();
+        if (address === undefined) {
+          if (openCount === 0) finish(() => resolve(lastError));
+          return;
+        }
+        openCount++;
+        cancelHedge = clock.after(HEDGE_MS, queryNext);
+        fetchFrom(address, { timeoutMs: FETCH_TIMEOUT_MS, signal }).then(
+          () => finish(() => resolve(undefined)),
+          (thrown: unknown) => {
+            openCount--;
+            // The request was cancelled because the fetch has finished.
+            if (isFinished) return;
+            if (!(thrown instanceof SeqError)) return finish(() => reject(thrown));
+            // A permanent error must not hide that another node may still recover.
+            const keepsLastError = lastError !== undefined && (!thrown.retryable || thrown.misdirected !== undefined);
+            if (!keepsLastError) lastError = thrown.with({ definite: true });
+            if (canceller.aborted) finish(() => resolve(lastError));
+            else queryNext();
+          },
+        );
+      };
+      canceller.addEventListener('abort', onClose);
+      if (canceller.aborted) onClose();
+      queryNext();
+    });
+  }
+
+  /** Returns all seeds and some nodes from the table in random order, with failing nodes last. */
+  #candidates(): string[] {
+    const { seeds, known, isFailing, random } = this.#options;
+    const some = shuffle(random, known()).sort((one, other) => Number(isFailing(one)) - Number(isFailing(other)));
+    const all = shuffle(random, [...new Set([...some.slice(0, KNOWN_NODES_MAX), ...seeds()])]);
+    return all.sort((one, other) => Number(isFailing(one)) - Number(isFailing(other)));
+  }
+}
+
+function shuffle<Item>(random: Random, items: readonly Item[]): Item[] {
+  const shuffled = [...items];
+  for (let last = shuffled.length - 1; last > 0; last--) {
+    const other = random.below(last + 1);
+    const item = shuffled[last];
+    const swapped = shuffled[other];
+    if (item === undefined || swapped === undefined) break;
+    shuffled[last] = swapped;
+    shuffled[other] = item;
+  }
+  return shuffled;
+}

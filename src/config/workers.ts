@@ -1,0 +1,62 @@
+import { join } from 'node:path';
+import { SeqError } from '../base/errors.js';
+import { splitAddress } from '../model/address.js';
+import { parseName } from '../model/ids.js';
+
+/** The settings from which each worker's own name, ports and data directory are derived. */
+interface WorkerSettings {
+  readonly workers: number | undefined;
+  readonly name: string;
+  readonly listen: string;
+  readonly advertise?: string | undefined;
+  readonly adminListen?: string | undefined;
+  readonly httpListen?: string | undefined;
+  readonly dataDir?: string | undefined;
+}
+
+/** Derives a worker's config, with its own name, ports and directory. `worker` counts from 1. Throws INVALID_ARGUMENT. */
+export function workerConfig<Config extends WorkerSettings>(config: Config, worker: number): Config {
+  const { workers, name, dataDir } = config;
+  if (workers === undefined || worker < 1 || worker > workers)
+    throw new SeqError('INVALID_ARGUMENT', `worker must be in [1, ${workers ?? 0}] according to the config, got ${worker}`);
+  const workerName = `${name}-${worker}`;
+  const shifted = (address: string | undefined): string | undefined => (address === undefined ? undefined : offsetPort(address, worker - 1));
+  return {
+    ...config,
+    name: workerName,
+    listen: offsetPort(config.listen, worker - 1),
+    advertise: shifted(config.advertise),
+    adminListen: shifted(config.adminListen),
+    httpListen: shifted(config.httpListen),
+    dataDir: dataDir === undefined ? undefined : join(dataDir, workerName),
+    workers: undefined,
+  };
+}
+
+/** Throws INVALID_ARGUMENT unless every worker gets a valid name and its own ports. */
+export function checkWorkers(config: WorkerSettings): void {
+  const { workers } = config;
+  if (workers === undefined) return;
+  parseName(workerConfig(config, workers).name, "name, with a worker's number,");
+  const last = workers - 1;
+  const firstPorts = (['listen', 'adminListen', 'httpListen'] as const).flatMap((key) => {
+    const port = config[key] === undefined ? 0 : splitAddress(config[key]).port;
+    return port === 0 ? [] : [{ key, port }];
+  });
+  for (const [index, { key, port }] of firstPorts.entries()) {
+    const other = firstPorts.slice(0, index).find((before) => Math.abs(before.port - port) <= last);
+    if (other === undefined) continue;
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${key}: ${workers} workers take the ports ${other.port}..${other.port + last} for ${other.key} and ${port}..${port + last} for ${key}; these must not overlap`,
+    );
+  }
+}
+
+/** Port 0, which means any free port, stays 0. */
+function offsetPort(address: string, by: number): string {
+  const { host, port } = splitAddress(address);
+  if (port === 0) return address;
+  if (port + by > 65_535) throw new SeqError('INVALID_ARGUMENT', `worker ${by + 1} of ${address} would need port ${port + by}, past 65535`);
+  return `${host}:${port + by}`;
+}

@@ -1,0 +1,175 @@
+import { unreachable } from '../../base/assert.js';
+import { SeqError } from '../../base/errors.js';
+import type { Observer } from '../../base/observer.js';
+import type { Message } from '../../raft/message.js';
+import type { NodeId } from '../../raft/types.js';
+import { numberFromWire } from '../../rpc/codec/model.js';
+import { deliverResponse, offerFromWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
+import { type DeliverFrame, type FramedMessage, decodeDeliverFrame, raftFromWire } from '../../rpc/codec/raft.js';
+import {
+  type Checkpoint as WireCheckpoint,
+  type Hello,
+  Lane,
+  type LevelNote,
+  type RaftMessages,
+  type SnapshotRequest,
+} from '../../rpc/gen/seqsvr/v1/raft.js';
+import { HOLD_REASON_MAX, type LevelNotes } from '../cluster-level.js';
+import type { StoreEvent } from '../events.js';
+import { FRAME_BYTES_MAX, type HandshakeReply } from './outbound.js';
+import type { Progress, SnapshotReceiver } from './snapshot-receiver.js';
+import type { PeerStats } from './stats.js';
+
+export type HelloFrame = { readonly $case: 'hello'; readonly value: Hello };
+
+/** How one of the two PeerService methods handles a stream. */
+export interface InboundMethod<Body> {
+  /** Decodes a frame or throws PROTOCOL. Returns `undefined` for a frame type that this version does not know. */
+  readonly open: (bytes: Buffer) => HelloFrame | Body | undefined;
+  readonly seal: (answer: HandshakeReply) => Buffer;
+  readonly streamTypes: readonly Lane[];
+  /**
+   * Creates one stream's handler for the frames after the hello. The handler returns the reply, if any, or throws a
+   * SeqError to close the stream.
+   */
+  readonly createHandler: () => (from: NodeId, body: Body) => Buffer | undefined;
+  /** Counts an error of an accepted peer. */
+  readonly onError: (from: NodeId, error: SeqError) => void;
+}
+
+/** The largest message plus its envelope. Larger frames are rejected here, or by grpc-js above the listener's limit. */
+const RECEIVED_FRAME_BYTES_MAX = FRAME_BYTES_MAX + 64 * 1024;
+/** Maximum hex digits of a state hash. */
+const HASH_TEXT_MAX = 128;
+
+/** A replica's state hash at one log index. */
+export interface Checkpoint {
+  readonly appliedIndex: number;
+  /** Hex digits. */
+  readonly stateHash: string;
+}
+
+export interface MessageHandlerOptions {
+  /** This node's id. */
+  readonly nodeId: NodeId;
+  readonly receive: (message: Message) => void;
+  readonly onCheckpoint: (from: NodeId, checkpoint: Checkpoint) => void;
+  readonly onLevelNotes: (from: NodeId, notes: LevelNotes) => void;
+  readonly receiver: SnapshotReceiver;
+  readonly stats: PeerStats;
+  readonly observe: Observer<StoreEvent>;
+}
+
+type DeliverBody = Exclude<DeliverFrame, { $case: 'hello' }>;
+type SnapshotBody = Exclude<NonNullable<SnapshotRequest['frame']>, { $case: 'hello' }>;
+
+/** Validates messages from accepted peers and passes them to Raft and the other listeners. */
+export class MessageHandler {
+  readonly #options: MessageHandlerOptions;
+
+  constructor(options: MessageHandlerOptions) {
+    this.#options = options;
+  }
+
+  get deliver(): InboundMethod<DeliverBody> {
+    return {
+      open: (bytes) => decodeDeliverFrame(checkSize(bytes)),
+      seal: (answer) => deliverResponse.encode({ answer }),
+      streamTypes: [Lane.LANE_CONTROL, Lane.LANE_APPEND],
+      createHandler: () => (from, body) => this.#handle(from, body),
+      onError: (from, error) => this.#options.stats.refused(from, 'badFrame', error.message),
+    };
+  }
+
+  get installSnapshot(): InboundMethod<SnapshotBody> {
+    return {
+      open: (bytes) => snapshotRequest.verifyAndDecode(checkSize(bytes)).frame,
+      seal: (answer) => snapshotResponse.encode({ answer }),
+      streamTypes: [Lane.LANE_SNAPSHOT],
+      createHandler: () => {
+        let isOffered = false;
+        return (from, body) => {
+          if ((body.$case === 'offer') === isOffered) throw new SeqError('PROTOCOL', 'the second frame, and only the second, is an offer');
+          isOffered = true;
+          return sealProgress(this.#handleSnapshot(from, body));
+        };
+      },
+      onError: (from, error) => {
+        this.#options.receiver.drop(from);
+        this.#options.stats.snapshotRefused(from, error.message);
+      },
+    };
+  }
+
+  #handle(from: NodeId, body: DeliverBody): undefined {
+    switch (body.$case) {
+      case 'steady':
+        for (const message of body.value) this.#dropIfInvalid(from, () => this.#handleMessage(from, message));
+        return undefined;
+      case 'messages':
+        return this.#handleMessages(from, body.value);
+      case 'checkpoint':
+        return this.#dropIfInvalid(from, () => this.#options.onCheckpoint(from, checkpointFromWire(body.value)));
+      case 'levelNote':
+        return this.#dropIfInvalid(from, () => this.#options.onLevelNotes(from, levelNotesFromWire(body.value)));
+      default:
+        return unreachable(body);
+    }
+  }
+
+  #handleMessages(from: NodeId, { messages }: RaftMessages): undefined {
+    if (messages.length === 0) this.#options.stats.badMessage(from, 'a frame without messages');
+    for (const message of messages) this.#dropIfInvalid(from, () => this.#handleMessage(from, raftFromWire(message)));
+  }
+
+  #handleMessage(from: NodeId, message: FramedMessage): void {
+    if (message.from !== from) throw new SeqError('PROTOCOL', `node ${from} sent a message in the name of node ${message.from}`);
+    const { nodeId, receive } = this.#options;
+    if (message.to !== nodeId) throw new SeqError('PROTOCOL', `node ${from} sent a message for node ${message.to} to node ${nodeId}`);
+    receive(message);
+  }
+
+  /** Drops an invalid message but keeps the stream, because the frame itself arrived intact. */
+  #dropIfInvalid(from: NodeId, handle: () => void): undefined {
+    try {
+      handle();
+    } catch (error) {
+      if (!(error instanceof SeqError)) throw error;
+      this.#options.stats.badMessage(from, error.message);
+    }
+  }
+
+  #handleSnapshot(from: NodeId, body: SnapshotBody): Progress {
+    const { receiver } = this.#options;
+    return body.$case === 'offer' ? receiver.open(from, offerFromWire(body.value)) : receiver.take(from, body.value);
+  }
+}
+
+function checkSize(bytes: Buffer): Buffer {
+  if (bytes.length > RECEIVED_FRAME_BYTES_MAX)
+    throw new SeqError('PROTOCOL', `a frame must have at most ${RECEIVED_FRAME_BYTES_MAX} bytes, got ${bytes.length}`);
+  return bytes;
+}
+
+function sealProgress({ receivedBytes, isComplete }: Progress): Buffer {
+  return snapshotResponse.encode({ answer: { $case: 'progress', value: { receivedBytes: BigInt(receivedBytes), isComplete } } });
+}
+
+export function levelNotesToWire({ number, hold, quietMs }: LevelNotes): LevelNote {
+  const since = BigInt(hold?.sinceMs ?? 0);
+  return { number: BigInt(number), isHeld: hold !== undefined, reason: hold?.reason ?? '', sinceUnixMs: since, quietMs: BigInt(Math.round(quietMs)) };
+}
+
+function levelNotesFromWire({ number, isHeld, reason, sinceUnixMs, quietMs }: LevelNote): LevelNotes {
+  if (reason.length > HOLD_REASON_MAX) throw new SeqError('PROTOCOL', `a reason to hold the level has at most ${HOLD_REASON_MAX} characters`);
+  const hold = isHeld ? { reason, sinceMs: numberFromWire(sinceUnixMs, 'time') } : undefined;
+  return { number: numberFromWire(number, 'number of a level note'), hold, quietMs: numberFromWire(quietMs, 'quiet time') };
+}
+
+function checkpointFromWire({ appliedIndex, stateHash }: WireCheckpoint): Checkpoint {
+  const index = numberFromWire(appliedIndex, 'applied index');
+  if (index === 0) throw new SeqError('PROTOCOL', 'a checkpoint must have an index above 0');
+  if (stateHash.length > HASH_TEXT_MAX || !/^[0-9a-f]+$/.test(stateHash))
+    throw new SeqError('PROTOCOL', `a state hash must be 1 to ${HASH_TEXT_MAX} hex digits`);
+  return { appliedIndex: index, stateHash };
+}

@@ -1,0 +1,108 @@
+import { isDeepStrictEqual } from 'node:util';
+import { expect } from 'chai';
+import fc from 'fast-check';
+import { toEpoch, toSeq } from '../../../../src/model/ids.js';
+import { encodeBlock, recordOf } from '../../../../src/store/state/records.js';
+import { type Section, SectionTable } from '../../../../src/store/state/section-table.js';
+import { SECTIONS_PER_BLOCK, StoreState } from '../../../../src/store/state/state.js';
+import { run, TestReplica } from '../fixture.js';
+
+const [A, B] = [run('a1'), run('a2')];
+const PLAIN: Section = { owner: A, epoch: toEpoch(2), base: toSeq(1n), maxSeq: toSeq(5n), next: undefined, handoff: undefined, isPinned: false };
+/** Each variant differs from the first in one field. */
+const VARIANTS: readonly Partial<Section>[] = [
+  {},
+  { owner: B },
+  { owner: run('a1', 2) },
+  { owner: undefined },
+  { epoch: toEpoch(3) },
+  { base: toSeq(2n) },
+  { maxSeq: toSeq(6n) },
+  { next: B },
+  { handoff: { epoch: toEpoch(1), digest: 'ab'.repeat(32), from: B.allocId } },
+  { isPinned: true },
+];
+
+/** Sizes around the ends of a bitmap word and of a block, and writes of both short and long ranges. */
+const scripts = fc.constantFrom(1, 31, 32, 33, 64, 65, 200).chain((size) => {
+  const range = fc
+    .tuple(fc.nat(size - 1), fc.oneof(fc.nat(2), fc.nat(size)))
+    .map(([firstSection, extra]) => ({ firstSection, sectionCount: Math.min(1 + extra, size - firstSection) }));
+  const value = fc.constantFrom(...VARIANTS).map((variant): Section => ({ ...PLAIN, ...variant }));
+  return fc.record({ size: fc.constant(size), steps: fc.array(fc.record({ range, value, query: range }), { maxLength: 20, size: 'max' }) });
+});
+
+describe('SectionTable', function () {
+  this.timeout(30_000);
+
+  it('finds the same ranges as a walk over every section', () => {
+    fc.assert(
+      fc.property(scripts, ({ size, steps }) => {
+        const table = new SectionTable(size);
+        const plain = [...table.values];
+        for (const { range, value, query } of steps) {
+          table.fill(range, value);
+          plain.fill(value, range.firstSection, range.firstSection + range.sectionCount);
+          expect(table.values).to.deep.equal(plain);
+          expect(table.ranges()).to.deep.equal(walk(plain));
+          expect(table.ranges(query)).to.deep.equal(
+            walk(plain.slice(query.firstSection, query.firstSection + query.sectionCount), query.firstSection),
+          );
+        }
+      }),
+      { numRuns: 60 },
+    );
+  });
+
+  it('gives the state the same routing table, windows and records as a walk over every section', () => {
+    const cluster = TestReplica.with(A).state.cluster!;
+    fc.assert(
+      fc.property(scripts, ({ size, steps }) => {
+        const state = new StoreState();
+        state.setCluster({ ...cluster, geometry: { firstUid: 0n, lastUid: BigInt(size * 10 - 1), uidsPerSection: 10 } });
+        state.takeTouched();
+        for (const { range, value } of steps) {
+          state.setSections(range, value);
+          const blocks = new Set(
+            Array.from({ length: range.sectionCount }, (_, offset) => Math.floor((range.firstSection + offset) / SECTIONS_PER_BLOCK)),
+          );
+          // Copies bypass the encoder's caches.
+          const records = [...blocks].map((block) => encodeBlock(state.block(block).map((section) => ({ ...section }))));
+          expect(state.takeTouched().map((key) => recordOf(state, key).value)).to.deep.equal(records);
+        }
+        const epochs = walk(state.sections.map(({ epoch }) => epoch));
+        expect(state.table()!.runs.map(({ sectionCount, epoch }) => [sectionCount, epoch])).to.deep.equal(
+          epochs.map(({ sectionCount, value }) => [sectionCount, value]),
+        );
+        const owned = walk(state.sections.map((section) => section.owner === A && { ...section, isPinned: false }));
+        expect(state.windowsOf(A).map(({ firstSection, sectionCount, maxSeq }) => [firstSection, sectionCount, maxSeq])).to.deep.equal(
+          owned.flatMap(({ firstSection, sectionCount, value }) => (value ? [[firstSection, sectionCount, value.maxSeq]] : [])),
+        );
+      }),
+      { numRuns: 40 },
+    );
+  });
+
+  it('rejects a range that is empty or leaves the set', () => {
+    const table = new SectionTable(10);
+    for (const range of [
+      { firstSection: 3, sectionCount: 0 },
+      { firstSection: 9, sectionCount: 2 },
+      { firstSection: -1, sectionCount: 2 },
+    ]) {
+      expect(table.ranges(range)).to.deep.equal([]);
+      expect(() => table.fill(range, PLAIN)).to.throw('the sections lie within the set');
+    }
+  });
+});
+
+/** The reference, which compares every value with its neighbour. */
+function walk<Value>(values: readonly Value[], firstSection = 0) {
+  const ranges: { firstSection: number; sectionCount: number; value: Value }[] = [];
+  for (const [offset, value] of values.entries()) {
+    const last = ranges.at(-1);
+    if (last !== undefined && isDeepStrictEqual(last.value, value)) last.sectionCount += 1;
+    else ranges.push({ firstSection: firstSection + offset, sectionCount: 1, value });
+  }
+  return ranges;
+}
