@@ -14,6 +14,7 @@ describe('documents', () => {
   for (const [page, least] of [
     ['ARCHITECTURE.md', 40],
     ['GUARANTEES.md', 8],
+    ['docs/decisions.md', 6],
     ['docs/compatibility.md', 12],
   ] as const) {
     it(`${page} names files and functions that exist`, () => {
