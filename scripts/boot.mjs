@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process';
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { build, dist, exitCodeOf, main, root, stop } from './build.mjs';
+import { build, dist, exitCodeOf, isProgramBuilt, main, root, stop } from './build.mjs';
 
 const NODE_MIN = [20, 19];
 /** What `npm test` runs, below `test`: the unit tests and one cluster of real processes. `npm run test:full` runs the rest. */
@@ -36,7 +36,7 @@ const TASKS = {
 if (!Object.hasOwn(TASKS, task ?? '')) stop(`usage: node scripts/boot.mjs ${Object.keys(TASKS).join('|')} [arguments]`, 2);
 checkNode();
 process.chdir(root);
-await build();
+if (task !== 'start' || !isProgramBuilt()) await build();
 await TASKS[task]();
 
 function checkNode() {

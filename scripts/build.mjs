@@ -14,6 +14,11 @@ const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc');
 const lock = join(dist, '.boot-lock');
 /** Records which lockfile was installed. */
 const stamp = join(root, 'node_modules', '.seqsvr-lock');
+/** Records which sources were compiled. */
+const builtStamp = join(dist, '.built-from');
+
+const PROGRESS_EVERY_MS = 1_000;
+const PROGRESS_LINE_EVERY_MS = 5_000;
 
 /** The lock's owner touches it periodically. A lock that stays untouched for too long counts as abandoned. */
 const LOCK_TOUCH_EVERY_MS = 2_000;
@@ -42,20 +47,58 @@ export async function prepare() {
 }
 
 async function compile() {
+  rmSync(builtStamp, { force: true });
+  // Read BEFORE compiling, so that a file saved meanwhile is compiled next time.
+  const sources = sourcesHash();
   removeStaleOutputs();
-  await run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
+  const compiling = () => run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
+  await (existsSync(main) ? compiling() : withProgress('compiling (once)', compiling));
+  await import('./assets.mjs');
   chmodSync(main, 0o755);
+  writeFileSync(builtStamp, sources);
+}
+
+/** Whether the program was built from the present sources. This takes milliseconds, whereas the compiler takes a second. */
+export function isProgramBuilt() {
+  return existsSync(main) && holds(stamp, lockfileHash()) && holds(builtStamp, sourcesHash());
+}
+
+function sourcesHash() {
+  const sources = readdirSync(join(root, 'src'), { recursive: true }).map((name) => join('src', name));
+  const hash = createHash('sha256');
+  for (const name of [...sources, 'tsconfig.json', 'package-lock.json', 'docs/runbooks.md']) {
+    const stat = statSync(join(root, name), { throwIfNoEntry: false });
+    hash.update(`${name} ${stat?.size} ${stat?.mtimeMs}\n`);
+  }
+  return hash.digest('hex');
+}
+
+function holds(file, text) {
+  return existsSync(file) && readFileSync(file, 'utf8') === text;
+}
+
+/** Shows the elapsed time of a long step: in place on a terminal, otherwise as an occasional line. */
+async function withProgress(title, work) {
+  const { isTTY } = process.stderr;
+  const startedMs = performance.now();
+  const elapsed = () => `${Math.round((performance.now() - startedMs) / 1000)} s`;
+  const show = (text) => process.stderr.write(isTTY ? `\r${title}...${text}` : `${title}...${text}\n`);
+  show('');
+  const ticking = setInterval(() => show(` ${elapsed()}`), isTTY ? PROGRESS_EVERY_MS : PROGRESS_LINE_EVERY_MS);
+  await work();
+  clearInterval(ticking);
+  show(` done in ${elapsed()}${isTTY ? '\n' : ''}`);
 }
 
 /** Installs from the lockfile unless that was already done, so a second start needs no network. */
 async function install() {
-  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === lockfileHash()) return;
-  console.error('installing dependencies (once)...');
+  if (holds(stamp, lockfileHash())) return;
   // --include=dev: NODE_ENV=production or omit=dev would leave the compiler out.
-  const flags = ['ci', '--include=dev', '--no-audit', '--no-fund', '--loglevel=error'];
+  const flags = ['ci', '--include=dev', '--no-audit', '--no-fund', '--no-progress', '--loglevel=error'];
   const npm = npmCommand(flags);
   // Hide npm's stdout, which shows only the package count and the `prepare` command.
-  await run(npm.command, npm.args, 'npm ci failed', { ...npm.options, stdio: ['inherit', 'ignore', 'inherit'] });
+  const options = { ...npm.options, stdio: ['inherit', 'ignore', 'inherit'] };
+  await withProgress('installing dependencies (once)', () => run(npm.command, npm.args, 'npm ci failed', options));
   writeFileSync(stamp, lockfileHash());
 }
 

@@ -10,6 +10,7 @@ import type { AuditEvent } from '../rpc/auth/audit.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
+import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
 import { AdminServer, type Check } from '../telemetry/admin-server.js';
 import { type DebugOptions, Profiler, type Slice } from '../telemetry/debug-handler.js';
@@ -29,6 +30,8 @@ export interface Telemetry<Event, Node> {
   /** The pages under /debug. */
   readonly pages: Pages;
   readonly observe: Observer<Event>;
+  /** The fields that an admin port adds to the node's status. */
+  adminStatus(): Partial<GetStatusResponse>;
   /** Attaches the started node. Until then the node is not ready and its stats are 0. */
   watch(node: Node): void;
 }
@@ -45,6 +48,8 @@ export async function withAdmin(options: {
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'fail'>;
   /** `undefined` if TLS is disabled. */
   readonly security?: ServerSecurity | undefined;
+  /** The transport over which a store's console queries the other nodes. Defaults to plaintext gRPC. */
+  readonly wire?: Transport | undefined;
   readonly start: () => Promise<Running>;
 }): Promise<Running> {
   const { address, config, telemetry, context, security, start } = options;

@@ -69,6 +69,7 @@ export function allocTelemetry(options: {
       { name: 'table known', isPassed: () => server?.node.table !== undefined },
       { name: 'serving', isPassed: () => server?.node.isServingAt(clock.now()) === true },
     ],
+    adminStatus: () => ({}),
     pages: allocPages(() => server),
     observe: allocObserver(alloc),
     watch: (running) => {
@@ -149,6 +150,7 @@ export function storeTelemetry(options: {
       { name: 'leader known', isPassed: () => server?.node.raft.leaderId !== undefined },
       { name: 'cluster founded', isPassed: () => server?.node.state.cluster !== undefined },
     ],
+    adminStatus: () => ({}),
     pages: storePages(() => server),
     observe: storeObserver(store, () => server?.node.isLeading === true),
     watch: (running) => {

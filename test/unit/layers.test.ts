@@ -14,6 +14,7 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
   alloc: /^(base|model|rpc)\/|^store\/client\//,
   client: /^(base|model|rpc)\//,
   telemetry: /^(base|model|rpc)\//,
+  console: /^(base|model|rpc|telemetry)\//,
   gateway: /^(base|model|rpc|client)\//,
   verify: /^(base|model)\//,
   config: /^(base|model|alloc)\//,
