@@ -54,9 +54,7 @@ export function contains({ firstUid, lastUid }: Geometry, uid: Uid): boolean {
 
 /** Splits a uid into section and slot, once per request. Throws INVALID_ARGUMENT if the uid is outside the set. */
 export function locate(geometry: Geometry, uid: Uid): { readonly section: SectionId; readonly slot: Slot } {
-  if (!contains(geometry, uid)) {
-    throw new SeqError('INVALID_ARGUMENT', `uid must be in this cluster's range [${geometry.firstUid}, ${geometry.lastUid}], got ${uid}`);
-  }
+  if (!contains(geometry, uid)) throw outsideRangeError(geometry, uid);
   const offset = uid - geometry.firstUid;
   // An offset below 2^53 divides exactly as a number, and much faster than as a bigint.
   if (offset <= 9_007_199_254_740_991n) {
@@ -65,6 +63,14 @@ export function locate(geometry: Geometry, uid: Uid): { readonly section: Sectio
   }
   const size = BigInt(geometry.uidsPerSection);
   return { section: Number(offset / size) as SectionId, slot: Number(offset % size) as Slot };
+}
+
+/** The INVALID_ARGUMENT error for a uid that the cluster has no counter for. */
+export function outsideRangeError({ firstUid, lastUid }: Geometry, uid: bigint): SeqError {
+  return new SeqError(
+    'INVALID_ARGUMENT',
+    `uid must be in this cluster's range [${firstUid}, ${lastUid}], got ${uid}; any other id can be a key: use key() in the client, or --key`,
+  );
 }
 
 /** A Geometry in plain numbers, for hot paths where a bigint per uid would dominate the cost. */

@@ -1,5 +1,8 @@
+import { sectionCountOf } from './geometry.js';
 import type { AllocId, Epoch, SectionId } from './ids.js';
+import { isSameKeySlots } from './keys.js';
 import type { AllocEndpoint, RoutingTable, SectionRange, StoreEndpoint } from './routing.js';
+import { isSameWriteTerms } from './stable.js';
 import { isNewer, isSame, type Version } from './version.js';
 
 /** A range of sections whose owner or epoch changed. */
@@ -19,11 +22,18 @@ export interface RoutingDelta {
   readonly runs: readonly ChangedRange[];
   /** `undefined` if the stores are unchanged. */
   readonly stores: readonly StoreEndpoint[] | undefined;
+  /** Present if the set has key sections, whose changes travel in a field of their own. */
+  readonly firstKeySection?: number;
 }
 
-/** Computes a delta. Returns `undefined` unless `newer` is a later version of the same generation. */
+/**
+ * Computes a delta. Returns `undefined` unless `newer` is a later version of the same generation with the same key
+ * slots and write terms, which only a whole table carries.
+ */
 export function diffTables(older: RoutingTable, newer: RoutingTable): RoutingDelta | undefined {
   if (!isNewer(newer.version, older.version) || newer.version.generation !== older.version.generation) return undefined;
+  if (!isSameKeySlots(older.keySlots, newer.keySlots) || older.keySlots?.isRetired !== newer.keySlots?.isRetired) return undefined;
+  if (!isSameWriteTerms(older, newer)) return undefined;
   const before = new Map(older.allocs.map((alloc) => [alloc.id, alloc]));
   const after = new Set(newer.allocs.map(({ id }) => id));
   return {
@@ -33,6 +43,7 @@ export function diffTables(older: RoutingTable, newer: RoutingTable): RoutingDel
     goneAllocs: older.allocs.map(({ id }) => id).filter((id) => !after.has(id)),
     runs: changedRanges(older, newer),
     stores: isSameStores(older.stores, newer.stores) ? undefined : newer.stores,
+    ...(newer.keySlots === undefined ? {} : { firstKeySection: sectionCountOf(newer.geometry) }),
   };
 }
 
@@ -102,7 +113,8 @@ export function forEachChange(
   const before = new Cursor(older);
   const after = new Cursor(newer);
   for (let section = 0; !after.isAtEnd; ) {
-    const sectionCount = Math.min(before.left, after.left);
+    // Key sections that the older table lacks count as never owned.
+    const sectionCount = before.isAtEnd ? after.left : Math.min(before.left, after.left);
     const isAlike = before.epoch === after.epoch && before.ownerId === after.ownerId;
     if (!isAlike) visit({ firstSection: section as SectionId, sectionCount }, before, after);
     section += sectionCount;

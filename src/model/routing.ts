@@ -1,6 +1,8 @@
 import { assert } from '../base/assert.js';
 import { type Geometry, sectionCountOf } from './geometry.js';
 import type { AllocId, Epoch, SectionId } from './ids.js';
+import { type KeySlots, totalSectionCountOf } from './keys.js';
+import type { WriteTerms } from './stable.js';
 import type { Version } from './version.js';
 
 /** An AllocSvr as listed in the routing table. */
@@ -30,11 +32,13 @@ export interface SectionRange {
 /**
  * Maps every section to the AllocSvr that owns it (article, "Disaster 2.0"). The map is run-length encoded in `runs`,
  * which is named after the wire field.
- * Invariant: the ranges are contiguous and cover every section of the set exactly once.
+ * Invariant: the ranges are contiguous and cover every section of the set exactly once, key sections included.
  */
-export interface RoutingTable {
+export interface RoutingTable extends WriteTerms {
   readonly version: Version;
   readonly geometry: Geometry;
+  /** `undefined` if the set has none. They include a secret, so a table must never be printed whole. */
+  readonly keySlots?: KeySlots | undefined;
   readonly allocs: readonly AllocEndpoint[];
   readonly stores: readonly StoreEndpoint[];
   readonly runs: readonly SectionRange[];
@@ -59,7 +63,7 @@ export class RoutingIndex {
   /** The table must be well-formed, i.e. validated by a codec or built by this program. */
   constructor(table: RoutingTable) {
     this.table = table;
-    const sectionCount = sectionCountOf(table.geometry);
+    const sectionCount = totalSectionCountOf(table);
     this.#rangeIndexes = newIndexArray(table.runs.length, sectionCount);
     let next = 0;
     for (const [range, { sectionCount: count }] of table.runs.entries()) {
@@ -86,6 +90,29 @@ function newIndexArray(rangeCount: number, sectionCount: number): Uint8Array | U
   return rangeCount <= 2 ** 16 ? new Uint16Array(sectionCount) : new Uint32Array(sectionCount);
 }
 
+/** Divides the ranges of a table into those of the uid sections and those of the key sections. */
+export function splitRanges({ geometry, keySlots, runs }: RoutingTable): {
+  readonly uids: readonly SectionRange[];
+  readonly keys: readonly SectionRange[];
+} {
+  if (keySlots === undefined) return { uids: runs, keys: [] };
+  const uids: SectionRange[] = [];
+  const keys: SectionRange[] = [];
+  let left = sectionCountOf(geometry);
+  for (const range of runs) {
+    const taken = Math.min(left, range.sectionCount);
+    if (taken > 0) uids.push({ ...range, sectionCount: taken });
+    if (taken < range.sectionCount) keys.push({ ...range, sectionCount: range.sectionCount - taken });
+    left -= taken;
+  }
+  return { uids, keys };
+}
+
+/** Counts the sections that no AllocSvr serves, key sections included. Every report of that number uses this. */
+export function unownedCountOf({ runs }: Pick<RoutingTable, 'runs'>): number {
+  return runs.reduce((sum, { alloc, sectionCount }) => sum + (alloc === undefined ? sectionCount : 0), 0);
+}
+
 /** One range of a routing table with its uids and owner resolved, for display and JSON output. */
 export interface RouteRow {
   readonly firstSection: number;
@@ -99,15 +126,16 @@ export interface RouteRow {
   readonly epoch: bigint;
 }
 
-/** Returns up to `limit` rows in section order, starting with the range that contains `fromSection`. */
+/** Returns up to `limit` rows of uid sections in order, starting with the range that contains `fromSection`. */
 export function routeRowsOf(
-  { geometry, allocs, runs }: RoutingTable,
-  { fromSection = 0, limit = runs.length }: { readonly fromSection?: number; readonly limit?: number } = {},
+  table: RoutingTable,
+  { fromSection = 0, limit = table.runs.length }: { readonly fromSection?: number; readonly limit?: number } = {},
 ): RouteRow[] {
+  const { geometry, allocs } = table;
   const size = BigInt(geometry.uidsPerSection);
   const rows: RouteRow[] = [];
   let nextSection = 0;
-  for (const range of runs) {
+  for (const range of splitRanges(table).uids) {
     if (rows.length === limit) break;
     const firstSection = nextSection;
     nextSection += range.sectionCount;
@@ -126,4 +154,18 @@ export function routeRowsOf(
     });
   }
   return rows;
+}
+
+/** One range of key sections with its owner resolved, for display and JSON output. */
+export type KeyRouteRow = Omit<RouteRow, 'firstUid' | 'lastUid'>;
+
+/** Returns the rows of all key sections in order. */
+export function keyRouteRowsOf(table: RoutingTable): KeyRouteRow[] {
+  let nextSection = sectionCountOf(table.geometry);
+  return splitRanges(table).keys.map(({ sectionCount, alloc, epoch }) => {
+    const firstSection = nextSection;
+    nextSection += sectionCount;
+    const owner = alloc === undefined ? undefined : table.allocs[alloc];
+    return { firstSection, lastSection: nextSection - 1, alloc: owner?.id ?? '', address: owner?.address ?? '', epoch: BigInt(epoch) };
+  });
 }

@@ -74,6 +74,14 @@ export function setOf({ sets }: SetMap, uid: Uid): SetEntry | undefined {
   return undefined;
 }
 
+/**
+ * Returns the only set that may serve keys, or `undefined` if there is no map. It is the home set, which never changes,
+ * so every copy of the map gives the same answer, however old it is.
+ */
+export function keySetOf({ home, sets }: SetMap): SetEntry | undefined {
+  return sets.find(({ name }) => name === home);
+}
+
 function checkEntry({ name, firstUid, lastUid, seeds, clusterId }: SetEntry): void {
   parseName(name, 'set name');
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid)

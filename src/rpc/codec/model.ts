@@ -2,11 +2,13 @@ import { optional } from '../../base/errors.js';
 import { type Alarm, type ActiveAlarms, parseAlarmKind } from '../../model/alarms.js';
 import { checkGeometry, type Geometry, sectionCountOf, SECTIONS_MAX } from '../../model/geometry.js';
 import { type Epoch, parseAllocId, parseIncarnation, type SectionId, type Seq, SEQ_MAX, toEpoch, toSectionId } from '../../model/ids.js';
-import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.js';
+import { checkKeySlots, KEY_SECTIONS_MAX, keySectionCountOf, type KeySlots, type SectionLayout, totalSectionCountOf } from '../../model/keys.js';
+import { checkLeaseTerms, DEFAULT_LEASE_TERMS, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
 import type { ChangedRange, RoutingDelta } from '../../model/routing-delta.js';
-import type { RoutingTable } from '../../model/routing.js';
+import { type RoutingTable, type SectionRange, splitRanges } from '../../model/routing.js';
 import { parseSetMap, type SetMap } from '../../model/sets.js';
+import { checkWriteTimeout, type WriteTerms } from '../../model/stable.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import type { IncomingRange, WindowRange } from '../../model/window.js';
 import type { Alarm as WireAlarm, DisarmAlarmsRequest, DisarmAlarmsResponse } from '../gen/seqsvr/v1/admin.js';
@@ -68,6 +70,17 @@ export function geometryFromWire(geometry: common.Geometry | undefined): Geometr
   return { firstUid: geometry.firstUid, lastUid: geometry.lastUid, uidsPerSection: geometry.uidsPerSection };
 }
 
+export function keySlotsToWire({ slotCount, slotsPerSection, secret, isRetired }: KeySlots): common.KeySlots {
+  return { slotCount, slotsPerSection, secret: Buffer.from(secret), isRetired: isRetired === true };
+}
+
+export function keySlotsFromWire(wire: common.KeySlots | undefined): KeySlots {
+  if (wire === undefined) throw protocolError('the key slots are missing');
+  const slots = { slotCount: wire.slotCount, slotsPerSection: wire.slotsPerSection, secret: new Uint8Array(wire.secret) };
+  checkKeySlots(slots);
+  return wire.isRetired ? { ...slots, isRetired: true } : slots;
+}
+
 export function leaseTermsFromWire(terms: store.LeaseTerms | undefined): LeaseTerms {
   if (terms === undefined) throw protocolError('the lease terms are missing');
   const { leaseMs, driftPpm, marginMs } = terms;
@@ -126,20 +139,28 @@ export function tableToWire(table: RoutingTable): common.RoutingTable {
   return wire;
 }
 
+/** Key sections have a field of their own, because release 0.1.0 rejects `runs` that exceed the geometry. */
 function convertTable(table: RoutingTable): common.RoutingTable {
+  const { uids, keys } = splitRanges(table);
   return {
     version: versionToWire(table.version),
     geometry: { ...table.geometry },
     allocs: table.allocs.map(({ id, address, zone }) => ({ id, address, zone })),
-    runs: table.runs.map((range) => ({
-      sectionCount: range.sectionCount,
-      alloc: range.alloc === undefined ? 0 : range.alloc + 1,
-      epoch: BigInt(range.epoch),
-    })),
+    runs: uids.map(rangeToWire),
     stores: table.stores.map(({ id, name, address }) => ({ id, name, address })),
     clusterId: table.clusterId ?? '',
     formerClusterIds: [...(table.formerClusterIds ?? [])],
+    ...optional('keys', table.keySlots && { slots: keySlotsToWire(table.keySlots), runs: keys.map(rangeToWire) }),
+    ...pickWriteTerms(table),
   };
+}
+
+function rangeToWire({ sectionCount, alloc, epoch }: SectionRange): common.SectionRun {
+  return { sectionCount, alloc: alloc === undefined ? 0 : alloc + 1, epoch: BigInt(epoch) };
+}
+
+function pickWriteTerms({ writeTimeoutMs, driftPpm, marginMs }: WriteTerms): WriteTerms {
+  return { ...optional('writeTimeoutMs', writeTimeoutMs), ...optional('driftPpm', driftPpm), ...optional('marginMs', marginMs) };
 }
 
 /** Throws PROTOCOL unless the table has a version, covers each section exactly once, and lists all its owners. */
@@ -147,13 +168,12 @@ export function tableFromWire(wire: common.RoutingTable): RoutingTable {
   if (wire.version === undefined) throw protocolError('a routing table without a version');
   if (wire.allocs.length + wire.stores.length > TABLE_NODES_MAX) throw protocolError(`a routing table with more than ${TABLE_NODES_MAX} nodes`);
   const geometry = geometryFromWire(wire.geometry);
-  const runs = wire.runs.map((range) => {
-    if (range.sectionCount === 0) throw protocolError('a routing table with an empty range');
-    if (range.alloc > wire.allocs.length) throw protocolError(`a routing table with owner ${range.alloc} of ${wire.allocs.length}`);
-    return { sectionCount: range.sectionCount, alloc: range.alloc === 0 ? undefined : range.alloc - 1, epoch: epochFromWire(range.epoch) };
-  });
-  const covered = runs.reduce((sum, range) => sum + range.sectionCount, 0);
-  if (covered !== sectionCountOf(geometry)) throw protocolError(`a routing table that covers ${covered} of ${sectionCountOf(geometry)} sections`);
+  const keySlots = wire.keys && keySlotsFromWire(wire.keys.slots);
+  const allocCount = wire.allocs.length;
+  const runs = joinRanges(
+    rangesFromWire(wire.runs, { allocCount, sectionCount: sectionCountOf(geometry) }),
+    rangesFromWire(wire.keys?.runs ?? [], { allocCount, sectionCount: keySectionCountOf(keySlots) }),
+  );
   return {
     version: versionFromWire(wire.version),
     geometry,
@@ -162,7 +182,38 @@ export function tableFromWire(wire: common.RoutingTable): RoutingTable {
     runs,
     ...optional('clusterId', wire.clusterId === '' ? undefined : wire.clusterId),
     ...optional('formerClusterIds', wire.formerClusterIds.length === 0 ? undefined : wire.formerClusterIds),
+    ...optional('keySlots', keySlots),
+    ...writeTermsFromWire(wire),
   };
+}
+
+function rangesFromWire(
+  wire: readonly common.SectionRun[],
+  { allocCount, sectionCount }: { readonly allocCount: number; readonly sectionCount: number },
+): SectionRange[] {
+  const ranges = wire.map((range) => {
+    if (range.sectionCount === 0) throw protocolError('a routing table with an empty range');
+    if (range.alloc > allocCount) throw protocolError(`a routing table with owner ${range.alloc} of ${allocCount}`);
+    return { sectionCount: range.sectionCount, alloc: range.alloc === 0 ? undefined : range.alloc - 1, epoch: epochFromWire(range.epoch) };
+  });
+  const covered = ranges.reduce((sum, range) => sum + range.sectionCount, 0);
+  if (covered !== sectionCount) throw protocolError(`a routing table that covers ${covered} of ${sectionCount} sections`);
+  return ranges;
+}
+
+/** Reverses splitRanges(). */
+function joinRanges(uids: readonly SectionRange[], keys: readonly SectionRange[]): readonly SectionRange[] {
+  const last = uids.at(-1);
+  const [first, ...rest] = keys;
+  if (last === undefined || first === undefined) return uids;
+  if (last.alloc !== first.alloc || last.epoch !== first.epoch) return [...uids, ...keys];
+  return [...uids.slice(0, -1), { ...last, sectionCount: last.sectionCount + first.sectionCount }, ...rest];
+}
+
+function writeTermsFromWire(wire: common.RoutingTable): WriteTerms {
+  if (wire.writeTimeoutMs !== undefined) checkWriteTimeout(wire.writeTimeoutMs);
+  checkLeaseTerms({ ...DEFAULT_LEASE_TERMS, driftPpm: wire.driftPpm ?? 0, marginMs: wire.marginMs ?? 0 });
+  return pickWriteTerms(wire);
 }
 
 /** A delta is immutable and sent to many callers, so it is converted only once. */
@@ -177,22 +228,40 @@ export function deltaToWire(delta: RoutingDelta): common.RoutingDelta {
   return wire;
 }
 
-function convertDelta({ basedOn, version, allocs, goneAllocs, runs, stores }: RoutingDelta): common.RoutingDelta {
-  let end = 0;
-  const changed = runs.map(({ firstSection, sectionCount, alloc, epoch }) => {
-    const skipped = firstSection - end;
-    end = firstSection + sectionCount;
-    return { skipped, sectionCount, alloc: alloc === undefined ? 0 : alloc + 1, epoch: BigInt(epoch) };
-  });
+function convertDelta({ basedOn, version, allocs, goneAllocs, runs, stores, firstKeySection }: RoutingDelta): common.RoutingDelta {
+  const keys =
+    firstKeySection === undefined
+      ? undefined
+      : { firstSection: firstKeySection, runs: changesToWire(runs, { from: firstKeySection, to: Number.POSITIVE_INFINITY }) };
   return {
     basedOn: versionToWire(basedOn),
     version: versionToWire(version),
     allocs: allocs.map(({ id, address, zone }) => ({ id, address, zone })),
     goneAllocIds: [...goneAllocs],
-    runs: changed,
+    runs: changesToWire(runs, { from: 0, to: firstKeySection ?? Number.POSITIVE_INFINITY }),
+    ...optional('keys', keys),
     hasStores: stores !== undefined,
     stores: (stores ?? []).map(({ id, name, address }) => ({ id, name, address })),
   };
+}
+
+/** The sections in [from, to). */
+interface SectionSpan {
+  readonly from: number;
+  readonly to: number;
+}
+
+function changesToWire(ranges: readonly ChangedRange[], { from, to }: SectionSpan): common.ChangedRun[] {
+  const changes: common.ChangedRun[] = [];
+  let end = from;
+  for (const range of ranges) {
+    const first = Math.max(range.firstSection, from);
+    const sectionCount = Math.min(range.firstSection + range.sectionCount, to) - first;
+    if (sectionCount <= 0) continue;
+    changes.push({ ...rangeToWire(range), skipped: first - end, sectionCount });
+    end = first + sectionCount;
+  }
+  return changes;
 }
 
 /** Throws PROTOCOL for a malformed delta. The receiver must still check that it applies to its table. */
@@ -200,14 +269,12 @@ export function deltaFromWire(wire: common.RoutingDelta): RoutingDelta {
   if (wire.basedOn === undefined || wire.version === undefined) throw protocolError('a routing delta without its versions');
   if (wire.allocs.length + wire.stores.length + wire.goneAllocIds.length > TABLE_NODES_MAX)
     throw protocolError(`a routing delta with more than ${TABLE_NODES_MAX} nodes`);
-  let end = 0;
-  const runs = wire.runs.map(({ skipped, sectionCount, alloc, epoch }): ChangedRange => {
-    if (sectionCount === 0) throw protocolError('a routing delta with an empty range');
-    const firstSection = toSectionId(end + skipped);
-    end = firstSection + sectionCount;
-    if (end > SECTIONS_MAX) throw protocolError(`a routing delta that reaches section ${end}`);
-    return { firstSection, sectionCount, alloc: alloc === 0 ? undefined : alloc - 1, epoch: epochFromWire(epoch) };
-  });
+  const boundary = wire.keys?.firstSection ?? SECTIONS_MAX;
+  if (boundary > SECTIONS_MAX) throw protocolError(`a routing delta whose key sections begin at ${boundary}`);
+  const runs = [
+    ...changesFromWire(wire.runs, { from: 0, to: boundary }),
+    ...changesFromWire(wire.keys?.runs ?? [], { from: boundary, to: boundary + KEY_SECTIONS_MAX }),
+  ];
   return {
     basedOn: versionFromWire(wire.basedOn),
     version: versionFromWire(wire.version),
@@ -215,7 +282,19 @@ export function deltaFromWire(wire: common.RoutingDelta): RoutingDelta {
     goneAllocs: wire.goneAllocIds.map(parseAllocId),
     runs,
     stores: wire.hasStores ? wire.stores.map(({ id, name, address }) => ({ id, name, address })) : undefined,
+    ...optional('firstKeySection', wire.keys?.firstSection),
   };
+}
+
+function changesFromWire(wire: readonly common.ChangedRun[], { from, to }: SectionSpan): ChangedRange[] {
+  let end = from;
+  return wire.map(({ skipped, sectionCount, alloc, epoch }): ChangedRange => {
+    if (sectionCount === 0) throw protocolError('a routing delta with an empty range');
+    const firstSection = toSectionId(end + skipped);
+    end = firstSection + sectionCount;
+    if (end > to) throw protocolError(`a routing delta that reaches section ${end}`);
+    return { firstSection, sectionCount, alloc: alloc === 0 ? undefined : alloc - 1, epoch: epochFromWire(epoch) };
+  });
 }
 
 export function windowToWire(range: WindowRange): store.WindowRun {
@@ -237,8 +316,8 @@ export function windowToWire(range: WindowRange): store.WindowRun {
 }
 
 /** Throws PROTOCOL unless the range lies within the set and base <= maxSeq. */
-export function windowFromWire(wire: store.WindowRun, geometry: Geometry): WindowRange {
-  const { firstSection, sectionCount } = sectionRangeFromWire(wire, geometry);
+export function windowFromWire(wire: store.WindowRun, layout: SectionLayout): WindowRange {
+  const { firstSection, sectionCount } = sectionRangeFromWire(wire, layout);
   const base = seqFromWire(wire.base);
   const maxSeq = seqFromWire(wire.maxSeq);
   if (base > maxSeq) throw protocolError(`a window with base ${base} above max_seq ${maxSeq}`);
@@ -276,17 +355,17 @@ export function incomingToWire(range: IncomingRange): store.IncomingRun {
 }
 
 /** Throws PROTOCOL unless the range lies within the set. */
-export function incomingFromWire(wire: store.IncomingRun, geometry: Geometry): IncomingRange {
-  const { firstSection, sectionCount } = sectionRangeFromWire(wire, geometry);
+export function incomingFromWire(wire: store.IncomingRun, layout: SectionLayout): IncomingRange {
+  const { firstSection, sectionCount } = sectionRangeFromWire(wire, layout);
   return { firstSection, sectionCount, epoch: epochFromWire(wire.epoch), from: parseAllocId(wire.fromAllocId), fromAddress: wire.fromAddress };
 }
 
 /** Throws PROTOCOL unless [firstSection, firstSection + sectionCount) is non-empty and lies within the set. */
 export function sectionRangeFromWire(
   wire: { readonly firstSection: number; readonly sectionCount: number },
-  geometry: Geometry,
+  layout: SectionLayout,
 ): { readonly firstSection: SectionId; readonly sectionCount: number } {
-  const count = sectionCountOf(geometry);
+  const count = totalSectionCountOf(layout);
   if (wire.sectionCount < 1 || wire.firstSection + wire.sectionCount > count) {
     throw protocolError(`sections ${wire.firstSection}+${wire.sectionCount} lie outside a set of ${count}`);
   }

@@ -184,9 +184,9 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
   const caller = callerFromWire(request);
   atMost(RELEASES_PER_REQUEST_MAX, request.releases.length, 'releases');
   node.requireLeading();
-  const { geometry } = clusterOf(node);
+  const cluster = clusterOf(node);
   const releases = request.releases.map((range) => ({
-    ...sectionRangeFromWire(range, geometry),
+    ...sectionRangeFromWire(range, cluster),
     epoch: epochFromWire(range.epoch),
     trueMax: seqFromWire(range.trueMax),
     ...optional('digest', digestFromWire(range.digest)),

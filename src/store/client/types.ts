@@ -88,8 +88,8 @@ export function assignmentFromWire(assignment: wire.Assignment | undefined): Ass
   const table = tableFromWire(assignment.routing);
   return {
     table,
-    windows: assignment.windows.map((range) => windowFromWire(range, table.geometry)),
-    incoming: assignment.incoming.map((range) => incomingFromWire(range, table.geometry)),
+    windows: assignment.windows.map((range) => windowFromWire(range, table)),
+    incoming: assignment.incoming.map((range) => incomingFromWire(range, table)),
     sets: assignment.sets === undefined ? NO_SETS : setMapFromWire(assignment.sets),
   };
 }

@@ -45,7 +45,7 @@ const window: WindowRange = {
 describe('codec', () => {
   it('brings a table and a window back from their bytes as they were', () => {
     expect(tableFromWire(WireTable.decode(WireTable.encode(tableToWire(table)).finish()))).to.deep.equal(table);
-    expect(windowFromWire(WireWindow.decode(WireWindow.encode(windowToWire(window)).finish()), geometry)).to.deep.equal(window);
+    expect(windowFromWire(WireWindow.decode(WireWindow.encode(windowToWire(window)).finish()), { geometry })).to.deep.equal(window);
     expect(versionFromWire(versionToWire(table.version))).to.deep.equal(table.version);
   });
 
@@ -76,11 +76,11 @@ describe('codec', () => {
 
   it('refuses windows outside the set, empty, or turned over', () => {
     const good = windowToWire(window);
-    expectRefusal(() => windowFromWire({ ...good, firstSection: 5 }, geometry), 'PROTOCOL', '5+6 lie outside a set of 10');
-    expectRefusal(() => windowFromWire({ ...good, sectionCount: 0 }, geometry), 'PROTOCOL', '4+0');
-    expectRefusal(() => windowFromWire({ ...good, base: 2n, maxSeq: 1n }, geometry), 'PROTOCOL', 'base 2 above max_seq 1');
-    expectRefusal(() => sectionRangeFromWire({ firstSection: 2 ** 32 - 1, sectionCount: 2 ** 32 - 1 }, geometry), 'PROTOCOL', 'lie outside');
-    expect(sectionRangeFromWire({ firstSection: 9, sectionCount: 1 }, geometry)).to.deep.equal({ firstSection: 9, sectionCount: 1 });
+    expectRefusal(() => windowFromWire({ ...good, firstSection: 5 }, { geometry }), 'PROTOCOL', '5+6 lie outside a set of 10');
+    expectRefusal(() => windowFromWire({ ...good, sectionCount: 0 }, { geometry }), 'PROTOCOL', '4+0');
+    expectRefusal(() => windowFromWire({ ...good, base: 2n, maxSeq: 1n }, { geometry }), 'PROTOCOL', 'base 2 above max_seq 1');
+    expectRefusal(() => sectionRangeFromWire({ firstSection: 2 ** 32 - 1, sectionCount: 2 ** 32 - 1 }, { geometry }), 'PROTOCOL', 'lie outside');
+    expect(sectionRangeFromWire({ firstSection: 9, sectionCount: 1 }, { geometry })).to.deep.equal({ firstSection: 9, sectionCount: 1 });
   });
 
   it('refuses an absent geometry, absent lease terms and a caller without a proper name', () => {

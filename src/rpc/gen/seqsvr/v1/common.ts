@@ -40,7 +40,7 @@ export interface RoutingTable {
     | undefined;
   /** The AllocSvrs that `runs` refers to. */
   allocs: AllocEndpoint[];
-  /** Consecutive ranges, starting at section 0, that cover every section exactly once. */
+  /** Consecutive ranges, starting at section 0, that cover every section of `geometry` exactly once. */
   runs: SectionRun[];
   /** The StoreSvrs of the set, for tools and for clients that cannot reach an AllocSvr. */
   stores: StoreEndpoint[];
@@ -51,6 +51,48 @@ export interface RoutingTable {
   clusterId: string;
   /** The clusters that this one was restored from, newest first. Their clients may continue with this cluster. */
   formerClusterIds: string[];
+  /** The sections that count keys. Absent: the set has no key slots, and its nodes must not be sent keys. */
+  keys?:
+    | KeyRouting
+    | undefined;
+  /**
+   * How long a writer may take from asking for a number until its record is visible. Only ever raised. Absent: 10,000.
+   * A number is stable write_timeout_ms x (1 + drift) / (1 - drift) + margin_ms after it was handed out.
+   */
+  writeTimeoutMs?:
+    | number
+    | undefined;
+  /** The maximum error of a clock's rate, in parts per million. Absent: 85,000. */
+  driftPpm?:
+    | number
+    | undefined;
+  /** The safety margin that a reader adds to its wait. Absent: 100. */
+  marginMs?: number | undefined;
+}
+
+/**
+ * The counters for keys. A key's slot is the low 32 bits of SipHash-2-4(secret, UTF-8 bytes of the key) modulo
+ * slot_count. The sizes and the secret never change.
+ */
+export interface KeySlots {
+  /** The number of slots, 1 to 2^31. */
+  slotCount: number;
+  /** The number of consecutive slots that share one max_seq. Never 0. */
+  slotsPerSection: number;
+  /** The 16 bytes that key the hash. Do not log them or pass them on to end users. */
+  secret: Buffer;
+  /** If true, this set serves no keys, because they belong to the home set of the set map. */
+  isRetired: boolean;
+}
+
+/** Maps every key section to its owner. Key sections are numbered after the uid sections. */
+export interface KeyRouting {
+  /** The slots and their hash. Never absent. */
+  slots?:
+    | KeySlots
+    | undefined;
+  /** Consecutive ranges that cover every key section exactly once. Slot s is in key section s / slots_per_section. */
+  runs: SectionRun[];
 }
 
 /** An AllocSvr that clients dial. */
@@ -97,12 +139,22 @@ export interface RoutingDelta {
   allocs: AllocEndpoint[];
   /** The ids of removed AllocSvrs. */
   goneAllocIds: string[];
-  /** The changed ranges, in section order. */
+  /** The changed ranges of uid sections, in section order. */
   runs: ChangedRun[];
   /** If true, `stores` replaces the table's list of StoreSvrs. */
   hasStores: boolean;
   /** All StoreSvrs of the set, if has_stores is true. */
   stores: StoreEndpoint[];
+  /** The changes of key sections. Absent: the set has none. */
+  keys?: KeyChanges | undefined;
+}
+
+/** The part of a routing delta that concerns key sections. */
+export interface KeyChanges {
+  /** The number of the first key section, which equals the number of uid sections. */
+  firstSection: number;
+  /** The changed ranges, in section order. The first one counts `skipped` from first_section. */
+  runs: ChangedRun[];
 }
 
 /** A range of changed sections with the same new owner and epoch. */
@@ -126,7 +178,7 @@ export interface SetMap {
   version: bigint;
   /** The sets in uid order. Their ranges never overlap and never move. */
   sets: SetEntry[];
-  /** The name of the home set. */
+  /** The name of the home set, which is also the only set that serves keys. */
   home: string;
 }
 
@@ -325,6 +377,10 @@ function createBaseRoutingTable(): RoutingTable {
     stores: [],
     clusterId: "",
     formerClusterIds: [],
+    keys: undefined,
+    writeTimeoutMs: undefined,
+    driftPpm: undefined,
+    marginMs: undefined,
   };
 }
 
@@ -350,6 +406,18 @@ export const RoutingTable: MessageFns<RoutingTable> = {
     }
     for (const v of message.formerClusterIds) {
       writer.uint32(58).string(v!);
+    }
+    if (message.keys !== undefined) {
+      KeyRouting.encode(message.keys, writer.uint32(66).fork()).join();
+    }
+    if (message.writeTimeoutMs !== undefined) {
+      writer.uint32(72).uint32(message.writeTimeoutMs);
+    }
+    if (message.driftPpm !== undefined) {
+      writer.uint32(80).uint32(message.driftPpm);
+    }
+    if (message.marginMs !== undefined) {
+      writer.uint32(88).uint32(message.marginMs);
     }
     return writer;
   },
@@ -421,6 +489,174 @@ export const RoutingTable: MessageFns<RoutingTable> = {
             }
 
             message.formerClusterIds.push(reader.string());
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.keys = KeyRouting.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.driftPpm = reader.uint32();
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.marginMs = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKeySlots(): KeySlots {
+  return { slotCount: 0, slotsPerSection: 0, secret: Buffer.alloc(0), isRetired: false };
+}
+
+export const KeySlots: MessageFns<KeySlots> = {
+  encode(message: KeySlots, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slotCount !== 0) {
+      writer.uint32(8).uint32(message.slotCount);
+    }
+    if (message.slotsPerSection !== 0) {
+      writer.uint32(16).uint32(message.slotsPerSection);
+    }
+    if (message.secret.length !== 0) {
+      writer.uint32(26).bytes(message.secret);
+    }
+    if (message.isRetired !== false) {
+      writer.uint32(32).bool(message.isRetired);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KeySlots {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKeySlots();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.slotCount = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.slotsPerSection = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.secret = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isRetired = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKeyRouting(): KeyRouting {
+  return { slots: undefined, runs: [] };
+}
+
+export const KeyRouting: MessageFns<KeyRouting> = {
+  encode(message: KeyRouting, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slots !== undefined) {
+      KeySlots.encode(message.slots, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.runs) {
+      SectionRun.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KeyRouting {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKeyRouting();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.slots = KeySlots.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.runs.push(SectionRun.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -652,6 +888,7 @@ function createBaseRoutingDelta(): RoutingDelta {
     runs: [],
     hasStores: false,
     stores: [],
+    keys: undefined,
   };
 }
 
@@ -677,6 +914,9 @@ export const RoutingDelta: MessageFns<RoutingDelta> = {
     }
     for (const v of message.stores) {
       StoreEndpoint.encode(v!, writer.uint32(58).fork()).join();
+    }
+    if (message.keys !== undefined) {
+      KeyChanges.encode(message.keys, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -748,6 +988,71 @@ export const RoutingDelta: MessageFns<RoutingDelta> = {
             }
 
             message.stores.push(StoreEndpoint.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.keys = KeyChanges.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseKeyChanges(): KeyChanges {
+  return { firstSection: 0, runs: [] };
+}
+
+export const KeyChanges: MessageFns<KeyChanges> = {
+  encode(message: KeyChanges, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.firstSection !== 0) {
+      writer.uint32(8).uint32(message.firstSection);
+    }
+    for (const v of message.runs) {
+      ChangedRun.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KeyChanges {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKeyChanges();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.firstSection = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.runs.push(ChangedRun.decode(reader, reader.uint32()));
             continue;
           }
         }
