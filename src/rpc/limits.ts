@@ -6,6 +6,22 @@ export const RANGE_COUNT_MAX = 1_000_000;
 export const UIDS_PER_REQUEST_MAX = 10_000;
 /** Maximum operations in one OpsFrame. */
 export const OPS_PER_FRAME_MAX = 1_024;
+/** Maximum bytes of the keys and reservation ids in one OpsFrame. Such a frame still fits the limit of release 0.1.0. */
+export const TEXT_BYTES_PER_FRAME_MAX = 30_000;
+/** Maximum size of an encoded NextManyKeys request or Watch message. */
+export const KEYS_REQUEST_BYTES_MAX = 1024 * 1024;
+/** Maximum UTF-8 bytes of a reservation's id. */
+export const RESERVATION_ID_BYTES_MAX = 128;
+/** The longest that one Stable call waits. A longer wait is cut to this. */
+export const STABLE_WAIT_MAX_MS = 60_000;
+/** Maximum additions, removals or events in one message of a Watch stream. */
+export const WATCHES_PER_MESSAGE_MAX = 1_024;
+/** Maximum watches on one Watch stream. */
+export const WATCHES_PER_STREAM_MAX = 100_000;
+/** A Watch stream gets a heartbeat after this much silence, if its AllocSvr holds a lease. */
+export const WATCH_HEARTBEAT_EVERY_MS = 1_000;
+/** A client gives up a Watch stream after this much silence. */
+export const WATCH_SILENCE_MAX_MS = 3_000;
 /** How long an operation may wait if its frame sets no timeout. */
 export const OPS_TIMEOUT_DEFAULT_MS = 1_000;
 /** The longest timeout that a frame may set. */

@@ -5,9 +5,22 @@ import { NO_VERSION, type Version } from '../../model/version.js';
 import type * as common from '../gen/seqsvr/v1/common.js';
 import { ErrorDetail } from '../gen/seqsvr/v1/common.js';
 import * as wire from '../gen/seqsvr/v1/seq.js';
-import { OPS_PER_FRAME_MAX } from '../limits.js';
+import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../limits.js';
 import { numberFromWire, versionFromWire } from './model.js';
-import { asIs, Column, ColumnBuffer, nested, protocolError, SparseColumn, varint, viewOf, WireCursor, WireWriter } from './protobuf.js';
+import {
+  asIs,
+  Column,
+  ColumnBuffer,
+  nested,
+  protocolError,
+  SparseColumn,
+  TextColumn,
+  type TextColumnBuffer,
+  varint,
+  viewOf,
+  WireCursor,
+  WireWriter,
+} from './protobuf.js';
 import { tableField } from './seq-service.js';
 
 /**
@@ -16,9 +29,19 @@ import { tableField } from './seq-service.js';
  * decoder, with the same result.
  */
 
+/** The values of OpsFrame.kinds. `reserve` has a count of 1; `settle` and `stable` have a count of 0. */
+export const OP_KIND = { plain: 0, reserve: 1, settle: 2, stable: 3 } as const;
+/** The values of OpsReply.kinds. */
+export const RESULT_KIND = { plain: 0, reserved: 1, inTime: 2, late: 3, unknown: 4, stable: 5, stableUnknown: 6 } as const;
+
 /** A frame of operations as an AllocSvr receives it. Every column except `floors` has `opCount` values. */
 export interface OpsFrame extends FrameHeader {
+  /** Empty if the frame has keys. */
   readonly uids: Column;
+  readonly keys?: TextColumn | undefined;
+  /** Values of OP_KIND, unchecked. `undefined` if every operation is plain. */
+  readonly kinds?: Column | undefined;
+  readonly reservationIds?: TextColumn | undefined;
   /** `undefined` if every operation asks for one number. */
   readonly counts: Column | undefined;
   /** `undefined` if no operation has a floor. */
@@ -29,7 +52,13 @@ export interface OpsFrame extends FrameHeader {
 
 /** A frame of operations as a client builds it. */
 export interface OutgoingFrame extends FrameHeader {
+  /** Not sent if the frame has keys, so that a server of release 0.1.0 cannot count a key for a uid. */
   readonly uids: ColumnBuffer;
+  readonly keys?: TextColumnBuffer | undefined;
+  /** Values of OP_KIND, 4 bytes wide. */
+  readonly kinds?: ColumnBuffer | undefined;
+  /** Has an empty text for each operation without an id. */
+  readonly reservationIds?: TextColumnBuffer | undefined;
   readonly counts: ColumnBuffer | undefined;
   readonly floors: OutgoingFloors | undefined;
   /** The W3C trace context. Defaults to ''. */
@@ -66,6 +95,8 @@ export interface OpsReply extends ReplyHeader {
   /** `undefined` if `epoch` applies to all operations. */
   readonly epochs: Column | undefined;
   readonly seqs: Column;
+  /** `undefined` if every result is plain. */
+  readonly details?: ResultDetails<Column> | undefined;
 }
 
 /** A reply as an AllocSvr builds it. */
@@ -73,6 +104,17 @@ export interface OutgoingReply extends ReplyHeader {
   readonly places: ColumnBuffer | undefined;
   readonly epochs: ColumnBuffer | undefined;
   readonly seqs: ColumnBuffer;
+  readonly details?: ResultDetails<ColumnBuffer> | undefined;
+}
+
+/** The columns that answer reserve, settle and stable. They are indexed like `seqs`. */
+export interface ResultDetails<Values> {
+  /** Values of RESULT_KIND, 4 bytes wide. */
+  readonly kinds: Values;
+  /** `lastsMs` of a reservation or `latestStableInMs`, 4 bytes wide. */
+  readonly durationsMs: Values;
+  /** 8 bytes wide. */
+  readonly stables: Values;
 }
 
 interface ReplyHeader {
@@ -117,10 +159,10 @@ export const exchangeMethod: MethodDefinition<Buffer, OpsReply | SeqError> = {
   },
 };
 
-/** Three times the largest valid frame, to allow for unknown fields. A longer frame is rejected without decoding. */
+/** Just above the largest valid frame. A longer frame is rejected without decoding. */
 const FRAME_BYTES_MAX = 64 * 1024;
 /** Maximum size of a message, excluding its columns and the fields that the generated code writes. */
-const HEAD_BYTES_MAX = 96;
+const HEAD_BYTES_MAX = 128;
 /** Version, trace id, span id and flags in hex. */
 const TRACEPARENT_BYTES = 55;
 
@@ -138,26 +180,36 @@ const FRAME = {
   floors: nested(8),
   traceparent: nested(9),
   floorPlaces: nested(10),
+  keys: { bytes: nested(11), ends: nested(12) },
+  kinds: nested(13),
+  reservationIds: { bytes: nested(14), ends: nested(15) },
 };
 const REPLY = { id: varint(1), places: nested(2), epoch: varint(3), epochs: nested(4), seqs: nested(5), inexact: nested(6), errors: nested(7) };
+const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12) };
 const REPLY_ROUTING = 8;
 const OP_ERROR = { places: nested(1), error: nested(2) };
 
 const VERSION = { generation: varint(1), value: varint(2) };
 
 const NO_BYTES = new Uint8Array();
+const EMPTY_REPLY = wire.OpsReply.decode(NO_BYTES);
 const NO_VALUES = new ColumnBuffer({ width: 8, lengthMax: 0 }).column(0);
 
 export function encodeOpsFrame(frame: OutgoingFrame): Buffer {
-  const { opCount, floors, traceparent = '' } = frame;
+  const { opCount, floors, keys, kinds, reservationIds, traceparent = '' } = frame;
   const floorCount = floors?.length ?? 0;
   const headBytes = traceparent === '' ? HEAD_BYTES_MAX : HEAD_BYTES_MAX + TRACEPARENT_BYTES;
-  const writer = new WireWriter(headBytes + opCount * (8 + (frame.counts === undefined ? 0 : 4)) + floorCount * 12);
+  const valueBytes = 8 + (frame.counts === undefined ? 0 : 4) + (kinds === undefined ? 0 : 4) + (reservationIds === undefined ? 0 : 4);
+  const textBytes = (keys?.sizeBytes ?? 0) + (reservationIds?.sizeBytes ?? 0);
+  const writer = new WireWriter(headBytes + opCount * valueBytes + floorCount * 12 + textBytes);
+  if (reservationIds !== undefined) writeTexts(writer, FRAME.reservationIds, reservationIds, opCount);
+  writeColumn(writer, FRAME.kinds, kinds, opCount);
+  if (keys !== undefined) writeTexts(writer, FRAME.keys, keys, opCount);
   if (floorCount < opCount) writeColumn(writer, FRAME.floorPlaces, floors?.places, floorCount);
   if (traceparent !== '') writer.bytes(FRAME.traceparent, Buffer.from(traceparent, 'latin1'));
   writeColumn(writer, FRAME.floors, floors?.values, floorCount);
   writeColumn(writer, FRAME.counts, frame.counts, opCount);
-  writeColumn(writer, FRAME.uids, frame.uids, opCount);
+  if (keys === undefined) writeColumn(writer, FRAME.uids, frame.uids, opCount);
   writer.number(FRAME.timeoutMs, frame.timeoutMs);
   writer.number(FRAME.strict, frame.strict ? 1 : 0);
   writeVersion(writer, FRAME.heard, frame.heardVersion);
@@ -175,14 +227,20 @@ export function decodeOpsFrame(bytes: Buffer): OpsFrame {
   if (counts !== undefined && counts.length !== opCount)
     throw invalid(`a frame has a count for each uid or none at all: ${opCount} uids, got ${counts.length} counts`);
   if (floors !== undefined) checkFloors(floors, opCount);
+  if (frame.keys !== undefined || frame.kinds !== undefined || frame.reservationIds !== undefined) checkKeysAndKinds(frame);
   return frame;
 }
 
 export function encodeOpsReply(reply: OutgoingReply): Buffer {
-  const { opCount, inexact } = reply;
+  const { opCount, inexact, details } = reply;
   const tail = encodeTail(reply);
-  const valueBytes = 8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8);
+  const valueBytes = 8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 16);
   const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + inexact.length * 4 + tail.length);
+  if (details !== undefined) {
+    writeColumn(writer, DETAILS.stables, details.stables, opCount);
+    writeColumn(writer, DETAILS.durationsMs, details.durationsMs, opCount);
+    writeColumn(writer, DETAILS.kinds, details.kinds, opCount);
+  }
   writer.append(tail);
   writeColumn(writer, REPLY.inexact, inexact.length === 0 ? undefined : toBuffer(inexact), inexact.length);
   writeColumn(writer, REPLY.seqs, reply.seqs, opCount);
@@ -196,10 +254,11 @@ export function encodeOpsReply(reply: OutgoingReply): Buffer {
 /** Throws PROTOCOL for a malformed reply. The client must still check that it matches its frame. */
 export function decodeOpsReply(bytes: Buffer): OpsReply {
   const reply = decodeReplyFast(bytes) ?? decodeReplySlow(bytes);
-  const { opCount, places, epochs } = reply;
+  const { opCount, places, epochs, details } = reply;
   if (opCount < 1 || opCount > OPS_PER_FRAME_MAX) throw protocolError(`a reply has 1 to ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
   if ((places ?? reply.seqs).length !== opCount || (epochs ?? reply.seqs).length !== opCount)
     throw protocolError(`a reply with ${opCount} answers, ${places?.length ?? 0} places and ${epochs?.length ?? 0} epochs`);
+  if (details !== undefined) checkDetails(details, opCount);
   return reply;
 }
 
@@ -215,15 +274,22 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
   const counts = readColumn(cursor, FRAME.counts, view, 4);
   const floors = readColumn(cursor, FRAME.floors, view, 8);
   const floorPlaces = readColumn(cursor, FRAME.floorPlaces, view, 4);
-  if (!cursor.isValid || cursor.at !== bytes.length || uids === undefined || !isUint32(id) || !isUint32(timeoutMs) || strict > 1) return undefined;
+  const keys = readTexts(cursor, FRAME.keys, bytes, view);
+  const kinds = readColumn(cursor, FRAME.kinds, view, 4);
+  const reservationIds = readTexts(cursor, FRAME.reservationIds, bytes, view);
+  const opCount = (keys?.ends ?? uids)?.length;
+  if (!cursor.isValid || cursor.at !== bytes.length || opCount === undefined || !isUint32(id) || !isUint32(timeoutMs) || strict > 1) return undefined;
   return {
     id,
     routingVersion,
     heardVersion,
     strict: strict === 1,
     timeoutMs,
-    opCount: uids.length,
-    uids,
+    opCount,
+    uids: uids ?? NO_VALUES,
+    keys,
+    kinds,
+    reservationIds,
     counts,
     floors: sparse(floors, floorPlaces),
     traceparent: '',
@@ -232,22 +298,22 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
 
 /** Decodes any valid layout. Frames with a trace context are rare, so they take this path too. */
 function decodeFrameSlow(bytes: Buffer): OpsFrame {
-  const { id, routingVersion, heardVersion, strict, timeoutMs, uids, counts, floors, floorPlaces, traceparent } = decodeOrThrow(() =>
-    wire.OpsFrame.decode(bytes),
-  );
+  const frame = decodeOrThrow(() => wire.OpsFrame.decode(bytes));
+  const { id, routingVersion, heardVersion, strict, timeoutMs, uids, counts, floors, floorPlaces, traceparent } = frame;
+  const keys = textColumn(frame.keys, frame.keyEnds);
   return {
     id,
     routingVersion: routingVersion === undefined ? NO_VERSION : versionFromWire(routingVersion),
     heardVersion: heardVersion === undefined ? NO_VERSION : versionFromWire(heardVersion),
     strict,
     timeoutMs,
-    opCount: uids.length,
+    opCount: (keys?.ends ?? uids).length,
     uids: bigColumn(uids),
-    counts: counts.length === 0 ? undefined : toBuffer(counts).column(counts.length),
-    floors: sparse(
-      floors.length === 0 ? undefined : bigColumn(floors),
-      floorPlaces.length === 0 ? undefined : toBuffer(floorPlaces).column(floorPlaces.length),
-    ),
+    keys,
+    kinds: smallColumn(frame.kinds),
+    reservationIds: textColumn(frame.reservationIds, frame.reservationIdEnds),
+    counts: smallColumn(counts),
+    floors: sparse(floors.length === 0 ? undefined : bigColumn(floors), smallColumn(floorPlaces)),
     traceparent,
   };
 }
@@ -266,6 +332,34 @@ function checkFloors({ values, places }: SparseColumn, opCount: number): void {
   }
 }
 
+/** Checks the shape of the columns. A bad key, id or kind fails only its own operation, when it is served. */
+function checkKeysAndKinds({ opCount, uids, keys, kinds, reservationIds }: OpsFrame): void {
+  if (keys !== undefined && uids.length > 0) throw invalid(`a frame has uids or keys, never both: got ${uids.length} uids and ${opCount} keys`);
+  if (kinds !== undefined && kinds.length !== opCount)
+    throw invalid(`a frame has a kind for each operation or none at all: ${opCount} operations, got ${kinds.length} kinds`);
+  const textBytes = (keys?.bytes.length ?? 0) + (reservationIds?.bytes.length ?? 0);
+  if (textBytes > TEXT_BYTES_PER_FRAME_MAX)
+    throw invalid(`a frame has at most ${TEXT_BYTES_PER_FRAME_MAX} bytes of keys and reservation ids, got ${textBytes}`);
+  if (keys !== undefined) checkEnds('key_ends', keys, opCount);
+  if (reservationIds !== undefined) checkEnds('reservation_id_ends', reservationIds, opCount);
+}
+
+function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number): void {
+  if (ends.length !== opCount) throw invalid(`${field} has a value for each operation: ${opCount} operations, got ${ends.length}`);
+  let last = 0;
+  for (let index = 0; index < opCount; index++) {
+    const end = ends.low(index);
+    if (end < last) throw invalid(`${field} never decreases: got ${end} after ${last}`);
+    last = end;
+  }
+  if (last !== bytes.length) throw invalid(`the last of ${field} is the number of bytes, ${bytes.length}: got ${last}`);
+}
+
+function checkDetails({ kinds, durationsMs, stables }: ResultDetails<Column>, opCount: number): void {
+  if (kinds.length === opCount && durationsMs.length === opCount && stables.length === opCount) return;
+  throw protocolError(`a reply with ${opCount} answers, ${kinds.length} kinds, ${durationsMs.length} durations and ${stables.length} stable numbers`);
+}
+
 function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
   const cursor = new WireCursor(bytes, bytes.length);
   const view = viewOf(bytes);
@@ -274,20 +368,29 @@ function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
   const epoch = cursor.number(REPLY.epoch);
   const epochs = readColumn(cursor, REPLY.epochs, view, 8);
   const seqs = readColumn(cursor, REPLY.seqs, view, 8);
+  const kinds = readColumn(cursor, DETAILS.kinds, view, 4);
+  const details = kinds && {
+    kinds,
+    durationsMs: readColumn(cursor, DETAILS.durationsMs, view, 4) ?? NO_VALUES,
+    stables: readColumn(cursor, DETAILS.stables, view, 8) ?? NO_VALUES,
+  };
   if (!cursor.isValid || cursor.at !== bytes.length || seqs === undefined || !isUint32(id)) return undefined;
-  return { id, opCount: seqs.length, places, epoch, epochs, seqs, inexact: [], errors: [], routing: undefined, routingDelta: undefined };
+  return { id, opCount: seqs.length, places, epoch, epochs, seqs, details, inexact: [], errors: [], routing: undefined, routingDelta: undefined };
 }
 
 /** Decodes any valid layout, including the rare replies that carry more than numbers. */
 function decodeReplySlow(bytes: Buffer): OpsReply {
-  const { id, places, epoch, epochs, seqs, inexact, errors, routing, routingDelta } = decodeOrThrow(() => wire.OpsReply.decode(bytes));
+  const reply = decodeOrThrow(() => wire.OpsReply.decode(bytes));
+  const { id, places, epoch, epochs, seqs, inexact, errors, routing, routingDelta } = reply;
+  const kinds = smallColumn(reply.kinds);
   return {
     id,
     opCount: seqs.length,
-    places: places.length === 0 ? undefined : toBuffer(places).column(places.length),
+    places: smallColumn(places),
     epoch: numberFromWire(epoch, 'epoch'),
     epochs: epochs.length === 0 ? undefined : bigColumn(epochs),
     seqs: bigColumn(seqs),
+    details: kinds && { kinds, durationsMs: smallColumn(reply.durationsMs) ?? NO_VALUES, stables: bigColumn(reply.stables) },
     inexact,
     errors: expandErrors(errors, seqs.length, (at) => places[at] ?? at),
     routing,
@@ -295,10 +398,9 @@ function decodeReplySlow(bytes: Buffer): OpsReply {
   };
 }
 
-/** Encodes the errors and the routing update, which are the last fields of a reply. */
+/** Encodes the errors and the routing update, which follow the numbers of a reply. */
 function encodeTail({ opCount, errors, routing, routingDelta }: OutgoingReply): Uint8Array {
-  const empty = { id: 0, places: [], epoch: 0n, epochs: [], seqs: [], inexact: [], errors: [], routing: undefined };
-  const delta = routingDelta === undefined ? NO_BYTES : wire.OpsReply.encode({ ...empty, routingDelta }).finish();
+  const delta = routingDelta === undefined ? NO_BYTES : wire.OpsReply.encode({ ...EMPTY_REPLY, routingDelta }).finish();
   const routingBytes = routing === undefined ? delta : Buffer.concat([tableField(REPLY_ROUTING, routing), delta]);
   return errors.length === 0 ? routingBytes : withErrors(errors, opCount, routingBytes);
 }
@@ -367,6 +469,24 @@ function readColumn(cursor: WireCursor, tag: number, view: DataView, width: 4 | 
   return new Column(view, { at, length, width });
 }
 
+function writeTexts(writer: WireWriter, tags: typeof FRAME.keys, texts: TextColumnBuffer, length: number): void {
+  writeColumn(writer, tags.ends, texts.ends, length);
+  if (texts.sizeBytes > 0) writer.bytes(tags.bytes, texts.bytes);
+}
+
+function readTexts(cursor: WireCursor, tags: typeof FRAME.keys, message: Buffer, view: DataView): TextColumn | undefined {
+  if (cursor.peek() !== tags.bytes) return undefined;
+  const end = cursor.enter(tags.bytes);
+  const { at } = cursor;
+  if (!(end > at)) {
+    // The field is truncated or empty. Invalidate the cursor, so that the generated decoder decides.
+    cursor.mustEndAt(Number.NaN);
+    return undefined;
+  }
+  cursor.leave(end);
+  return new TextColumn(message.subarray(at, end), readColumn(cursor, tags.ends, view, 4) ?? NO_VALUES);
+}
+
 function writeVersion(writer: WireWriter, tag: number, { generation, value }: Version): void {
   if (generation === 0 && value === 0) return;
   const end = writer.at;
@@ -388,6 +508,14 @@ function bigColumn(values: readonly bigint[]): Column {
   const buffer = new ColumnBuffer({ width: 8, lengthMax: values.length });
   for (const [index, value] of values.entries()) buffer.put(index, Number(value & 0xffff_ffffn), Number(value >> 32n));
   return buffer.column(values.length);
+}
+
+function smallColumn(values: readonly number[]): Column | undefined {
+  return values.length === 0 ? undefined : toBuffer(values).column(values.length);
+}
+
+function textColumn(bytes: Uint8Array, ends: readonly number[]): TextColumn | undefined {
+  return bytes.length === 0 && ends.length === 0 ? undefined : new TextColumn(Buffer.from(bytes), smallColumn(ends) ?? NO_VALUES);
 }
 
 function toBuffer(values: readonly number[]): ColumnBuffer {

@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 
 /** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1, and tags have one byte. */
@@ -265,6 +266,63 @@ export class ColumnBuffer {
   /** The first `length` values as a Column. The result is a view that put() overwrites. */
   column(length: number): Column {
     return new Column(this.#view, { at: 0, length, width: this.width });
+  }
+}
+
+/** One text per operation: the concatenated bytes and the offset at which each text ends. The bytes are unchecked. */
+export class TextColumn {
+  readonly bytes: Buffer;
+  readonly ends: Column;
+
+  constructor(bytes: Buffer, ends: Column) {
+    this.bytes = bytes;
+    this.ends = ends;
+  }
+
+  /** The text at `index` occupies [from(index), to(index)) of `bytes`. */
+  from(index: number): number {
+    return index === 0 ? 0 : this.ends.low(index - 1);
+  }
+
+  to(index: number): number {
+    return this.ends.low(index);
+  }
+
+  /** A view of one text. Use it only on slow paths. */
+  at(index: number): Buffer {
+    return this.bytes.subarray(this.from(index), this.to(index));
+  }
+}
+
+/** A reusable buffer for building a TextColumn. */
+export class TextColumnBuffer {
+  readonly ends: ColumnBuffer;
+  readonly #bytes: Buffer;
+  #sizeBytes = 0;
+
+  constructor({ lengthMax, bytesMax }: { readonly lengthMax: number; readonly bytesMax: number }) {
+    this.ends = new ColumnBuffer({ width: 4, lengthMax });
+    this.#bytes = Buffer.alloc(bytesMax);
+  }
+
+  get sizeBytes(): number {
+    return this.#sizeBytes;
+  }
+
+  /** The texts so far. The result is a view that put() overwrites. */
+  get bytes(): Buffer {
+    return this.#bytes.subarray(0, this.#sizeBytes);
+  }
+
+  /** Appends a text, which must fit. Call it for every index in order; index 0 starts a new column. */
+  put(index: number, text: string | Uint8Array): void {
+    const from = index === 0 ? 0 : this.#sizeBytes;
+    const to = from + (typeof text === 'string' ? Buffer.byteLength(text) : text.length);
+    assert(to <= this.#bytes.length, 'a text fits its column, because a truncated key would name another counter');
+    if (typeof text === 'string') this.#bytes.write(text, from);
+    else this.#bytes.set(text, from);
+    this.#sizeBytes = to;
+    this.ends.put(index, to);
   }
 }
 

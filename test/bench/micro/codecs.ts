@@ -32,6 +32,11 @@ export function codecs(): void {
     timeoutMs: 1_000,
     counts: [],
     traceparent: '',
+    keys: Buffer.alloc(0),
+    keyEnds: [],
+    kinds: [],
+    reservationIds: Buffer.alloc(0),
+    reservationIdEnds: [],
   };
   const bigs = (from: number): bigint[] => Array.from({ length: OPS }, (_, place) => BigInt(from + place));
   const half = <Value>(values: readonly Value[]): Value[] => values.filter((_, place) => place % 2 === 0);
@@ -54,7 +59,19 @@ export function codecs(): void {
     const none = { places: undefined, epochs: undefined, inexact: [], errors: [], routing: undefined, routingDelta: undefined };
     return encodeOpsReply({ id: 7, opCount: OPS, epoch: 3, seqs: uids, ...none });
   };
-  const reply = { id: 7, places: [], epoch: 3n, epochs: [], inexact: [], errors: [], routing: undefined, routingDelta: undefined };
+  const reply = {
+    id: 7,
+    places: [],
+    epoch: 3n,
+    epochs: [],
+    inexact: [],
+    kinds: [],
+    durationsMs: [],
+    stables: [],
+    errors: [],
+    routing: undefined,
+    routingDelta: undefined,
+  };
   pair(`write a reply of ${OPS}`, writeReply, () => OpsReply.encode({ ...reply, seqs: bigs(2 ** 32) }).finish());
   const replyBytes = writeReply();
   pair(

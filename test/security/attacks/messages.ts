@@ -16,7 +16,21 @@ const STREAMS_OF_ONE = 256;
 const UNFINISHED_BYTES = 4 * MIB - 1_024;
 const NO_VERSIONS = { routingVersion: undefined, heardVersion: undefined, strict: false };
 const FIRST_FRAME = message(
-  OpsFrame.encode({ id: 1, ...NO_VERSIONS, timeoutMs: 0, uids: [500_000n], counts: [], floors: [], floorPlaces: [], traceparent: '' }).finish(),
+  OpsFrame.encode({
+    id: 1,
+    ...NO_VERSIONS,
+    timeoutMs: 0,
+    uids: [500_000n],
+    counts: [],
+    floors: [],
+    floorPlaces: [],
+    traceparent: '',
+    keys: Buffer.alloc(0),
+    keyEnds: [],
+    kinds: [],
+    reservationIds: Buffer.alloc(0),
+    reservationIdEnds: [],
+  }).finish(),
 );
 /** An HTTP/2 frame, about. */
 const PART = 16_384;

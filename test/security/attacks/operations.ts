@@ -99,7 +99,21 @@ const UIDS = full((place) => BigInt(FIRST_UID + place));
 
 function framed(fields: Partial<OpsFrame> & { readonly id: number }): Buffer {
   return message(
-    OpsFrame.encode({ ...NO_VERSIONS, timeoutMs: 0, uids: UIDS, counts: [], floors: [], floorPlaces: [], traceparent: '', ...fields }).finish(),
+    OpsFrame.encode({
+      ...NO_VERSIONS,
+      timeoutMs: 0,
+      uids: UIDS,
+      counts: [],
+      floors: [],
+      floorPlaces: [],
+      traceparent: '',
+      keys: Buffer.alloc(0),
+      keyEnds: [],
+      kinds: [],
+      reservationIds: Buffer.alloc(0),
+      reservationIdEnds: [],
+      ...fields,
+    }).finish(),
   );
 }
 

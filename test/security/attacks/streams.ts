@@ -114,7 +114,23 @@ async function fillAndHangUp(target: Target, data: readonly Buffer[], holdMs: nu
 function opsFrame(id: number, opCount: number): Buffer {
   const versions = { routingVersion: undefined, heardVersion: undefined, strict: true };
   const uids = Array.from({ length: opCount }, (_, at) => BigInt(500_000 + at));
-  return message(OpsFrame.encode({ id, ...versions, timeoutMs: 0, uids, counts: [], floors: [], floorPlaces: [], traceparent: '' }).finish());
+  return message(
+    OpsFrame.encode({
+      id,
+      ...versions,
+      timeoutMs: 0,
+      uids,
+      counts: [],
+      floors: [],
+      floorPlaces: [],
+      traceparent: '',
+      keys: Buffer.alloc(0),
+      keyEnds: [],
+      kinds: [],
+      reservationIds: Buffer.alloc(0),
+      reservationIdEnds: [],
+    }).finish(),
+  );
 }
 
 function resets(firstStream: number): Buffer {

@@ -22,6 +22,11 @@ const EMPTY: OpsFrame = {
   floors: [],
   floorPlaces: [],
   traceparent: '',
+  keys: Buffer.alloc(0),
+  keyEnds: [],
+  kinds: [],
+  reservationIds: Buffer.alloc(0),
+  reservationIdEnds: [],
 };
 /** A frame that our own code would not write. */
 const wireFrame = (fields: Partial<OpsFrame>): Uint8Array => OpsFrame.encode({ ...EMPTY, ...fields }).finish();

@@ -11,7 +11,7 @@ import {
   type OpsReply,
 } from '../../../../src/rpc/codec/exchange.js';
 import { versionToWire } from '../../../../src/rpc/codec/model.js';
-import { type Column, ColumnBuffer } from '../../../../src/rpc/codec/protobuf.js';
+import { type Column, ColumnBuffer, TextColumnBuffer } from '../../../../src/rpc/codec/protobuf.js';
 import * as wire from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -79,6 +79,13 @@ describe('Exchange codec', () => {
     ['places and no floor', { uids: ones(1), floorPlaces: [0] }, 'a frame has a place for each floor: 0 floors, got 1 places'],
     ['two floors for a place', { uids: ones(2), floors: ones(2), floorPlaces: [1, 1] }, 'places of floors ascend, below 2: got 1 after 1'],
     ['a floor beyond its end', { uids: ones(2), floors: ones(1), floorPlaces: [2] }, 'places of floors ascend, below 2: got 2 after -1'],
+    ['uids beside keys', { uids: ones(1), keys: Buffer.from('a'), keyEnds: [1] }, 'a frame has uids or keys, never both'],
+    ['keys without ends', { uids: ones(1), keys: Buffer.from('a') }, 'operations, got 0'],
+    ['a key beyond its bytes', { keys: Buffer.from('a'), keyEnds: [2] }, 'the last of key_ends is the number of bytes, 1: got 2'],
+    ['a key that ends before it begins', { keys: Buffer.from('ab'), keyEnds: [3, 2] }, 'key_ends never decreases: got 2 after 3'],
+    ['too much text', { keys: Buffer.alloc(30_001), keyEnds: [30_001] }, 'at most 30000 bytes of keys and reservation ids, got 30001'],
+    ['too few kinds', { uids: ones(2), kinds: [1] }, '2 operations, got 1 kinds'],
+    ['too few ids', { uids: ones(2), reservationIds: Buffer.from('a'), reservationIdEnds: [1] }, 'reservation_id_ends has a value for each'],
   ];
   for (const [name, parts, message] of FRAMES) {
     it(`refuses a frame with ${name}`, () => {
@@ -115,6 +122,11 @@ describe('Exchange codec', () => {
       .with.property('code', 'PROTOCOL');
   });
 
+  it('refuses a reply whose details do not cover its results', () => {
+    const bytes = Buffer.from(wire.OpsReply.encode({ ...EMPTY_REPLY, seqs: [1n], kinds: [5], durationsMs: [0] }).finish());
+    expect(() => decodeOpsReply(bytes)).to.throw(SeqError, '1 kinds, 1 durations and 0 stable numbers');
+  });
+
   it('refuses a version or an epoch beyond 2^53', () => {
     const frame = { ...EMPTY_FRAME, uids: [1n], routingVersion: { generation: 2n ** 53n, value: 1n } };
     expect(() => decodeOpsFrame(Buffer.from(wire.OpsFrame.encode(frame).finish()))).to.throw(SeqError, 'generation must be at most 2^53-1');
@@ -124,6 +136,11 @@ describe('Exchange codec', () => {
 });
 
 const EMPTY_FRAME: wire.OpsFrame = {
+  keys: Buffer.alloc(0),
+  keyEnds: [],
+  kinds: [],
+  reservationIds: Buffer.alloc(0),
+  reservationIdEnds: [],
   id: 0,
   routingVersion: undefined,
   heardVersion: undefined,
@@ -136,6 +153,9 @@ const EMPTY_FRAME: wire.OpsFrame = {
   traceparent: '',
 };
 const EMPTY_REPLY: wire.OpsReply = {
+  kinds: [],
+  durationsMs: [],
+  stables: [],
   id: 0,
   places: [],
   epoch: 0n,
@@ -173,8 +193,13 @@ function randomFrame(random: SeededRandom) {
   const traceparent = random.chance(0.1) ? `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01` : '';
   const head = { id: random.pick(UINT32S), strict: random.chance(0.5), timeoutMs: random.pick(UINT32S), traceparent };
   const [routingVersion, heardVersion] = [randomVersion(random), randomVersion(random)];
+  const [keys, ids] = [randomTexts(random, opCount), randomTexts(random, opCount)];
+  const kinds = random.chance(0.3) ? randomSmalls(random, opCount) : [];
   const byHand = {
     ...head,
+    keys: keys.column,
+    reservationIds: ids.column,
+    kinds: kinds.length === 0 ? undefined : smallBuffer(kinds),
     opCount,
     routingVersion,
     heardVersion,
@@ -184,8 +209,18 @@ function randomFrame(random: SeededRandom) {
   };
   const floorPlaces = places.length === opCount ? [] : places;
   const versions = { routingVersion: wireVersion(routingVersion), heardVersion: wireVersion(heardVersion) };
-  const plain = { ...head, ...versions, uids, counts, floors, floorPlaces };
+  const texts = { keys: keys.bytes, keyEnds: keys.ends, reservationIds: ids.bytes, reservationIdEnds: ids.ends };
+  const plain = { ...head, ...versions, ...texts, kinds, uids: keys.column === undefined ? uids : [], counts, floors, floorPlaces };
   return { byHand, plain };
+}
+
+function randomTexts(random: SeededRandom, count: number) {
+  if (random.chance(0.8)) return { column: undefined, bytes: Buffer.alloc(0), ends: [] };
+  const texts = Array.from({ length: count }, () => random.pick(['', 'a', 'inbox/ada', 'é😀']));
+  const column = new TextColumnBuffer({ lengthMax: count, bytesMax: count * 9 });
+  for (const [index, text] of texts.entries()) column.put(index, index % 2 === 0 ? text : Buffer.from(text));
+  let end = 0;
+  return { column, bytes: Buffer.from(texts.join('')), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
 }
 
 function randomReply(random: SeededRandom) {
@@ -209,8 +244,11 @@ function randomReply(random: SeededRandom) {
   const head = { id: random.pick(UINT32S), inexact, routing: undefined, routingDelta: undefined };
   const epoch = random.pick([0, 1, 2 ** 40]);
   const other = { ...detail, message: 'no, either' };
+  const detailCount = random.chance(0.2) ? opCount : 0;
+  const [kinds, durationsMs, stables] = [randomSmalls(random, detailCount), randomSmalls(random, detailCount), randomBigs(random, detailCount)];
   const byHand = {
     ...head,
+    details: detailCount === 0 ? undefined : { kinds: smallBuffer(kinds), durationsMs: smallBuffer(durationsMs), stables: bigBuffer(stables) },
     errors: failed.map((place, at) => ({ place, error: at % 2 === 0 ? detail : other })),
     opCount,
     epoch,
@@ -222,7 +260,7 @@ function randomReply(random: SeededRandom) {
     const its = failed.filter((_, at) => at % 2 === first);
     return its.length === 0 ? [] : [{ places: its.length === opCount ? [] : its, error }];
   });
-  return { byHand, plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs } };
+  return { byHand, plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs, kinds, durationsMs, stables } };
 }
 
 function randomBigs(random: SeededRandom, count: number): bigint[] {
@@ -264,10 +302,11 @@ function smalls(column: Column): number[] {
   return Array.from({ length: column.length }, (_, index) => column.low(index));
 }
 
-function shownFrame({ uids, counts, floors, opCount, ...head }: OpsFrame) {
-  expect(opCount).to.equal(uids.length);
-  const shown = floors && bigs(uids).map((_, place) => floors.bigFor(place));
-  return { ...head, uids: bigs(uids), counts: counts && smalls(counts), floors: shown };
+function shownFrame({ uids, counts, floors, opCount, keys, kinds, reservationIds, ...head }: OpsFrame) {
+  expect(opCount).to.equal((keys?.ends ?? uids).length);
+  const shown = floors && ones(opCount).map((_, place) => floors.bigFor(place));
+  const texts = [keys, reservationIds].flatMap((column) => (column === undefined ? ['', []] : [column.bytes.toString('hex'), smalls(column.ends)]));
+  return { ...head, texts, kinds: kinds === undefined ? [] : smalls(kinds), uids: bigs(uids), counts: counts && smalls(counts), floors: shown };
 }
 
 function shownPlainFrame(frame: wire.OpsFrame) {
@@ -283,20 +322,29 @@ function shownPlainFrame(frame: wire.OpsFrame) {
     timeoutMs,
     traceparent,
     uids,
+    texts: [frame.keys.toString('hex'), frame.keyEnds, frame.reservationIds.toString('hex'), frame.reservationIdEnds],
+    kinds: frame.kinds,
     counts: counts.length === 0 ? undefined : counts,
-    floors: floors.length === 0 ? undefined : uids.map((_, place) => floorAt.get(place) ?? 0n),
+    floors: floors.length === 0 ? undefined : [...uids, ...frame.keyEnds].map((_, place) => floorAt.get(place) ?? 0n),
   };
 }
 
-function shownReply({ seqs, places, epochs, opCount, ...head }: OpsReply) {
+function shownReply({ seqs, places, epochs, opCount, details, ...head }: OpsReply) {
   expect(opCount).to.equal(seqs.length);
-  return { ...head, seqs: bigs(seqs), places: places && smalls(places), epochs: epochs && bigs(epochs) };
+  return {
+    ...head,
+    details: details && [smalls(details.kinds), smalls(details.durationsMs), bigs(details.stables)],
+    seqs: bigs(seqs),
+    places: places && smalls(places),
+    epochs: epochs && bigs(epochs),
+  };
 }
 
-function shownPlainReply({ seqs, places, epochs, epoch, errors, ...rest }: wire.OpsReply) {
+function shownPlainReply({ seqs, places, epochs, epoch, errors, kinds, durationsMs, stables, ...rest }: wire.OpsReply) {
   const all = places.length === 0 ? seqs.map((_, at) => at) : places;
   return {
     ...rest,
+    details: kinds.length === 0 ? undefined : [kinds, durationsMs, stables],
     errors: errors.flatMap(({ places: its, error }) => (its.length === 0 ? all : its).map((place) => ({ place, error }))),
     epoch: Number(epoch),
     seqs,

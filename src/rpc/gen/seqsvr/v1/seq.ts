@@ -22,6 +22,32 @@ import {
 } from "@grpc/grpc-js";
 import { ErrorDetail, RoutingDelta, RoutingTable, SetMap, Version } from "./common.js";
 
+/** The owner's verdict on a reservation. */
+export const SettleOutcome = {
+  /** SETTLE_OUTCOME_UNSPECIFIED - Never sent. */
+  SETTLE_OUTCOME_UNSPECIFIED: 0,
+  /** SETTLE_OUTCOME_IN_TIME - Every reader will see the record. */
+  SETTLE_OUTCOME_IN_TIME: 1,
+  /** SETTLE_OUTCOME_LATE - Readers may have passed the number. Store the record again under a new number, reserved with a new id. */
+  SETTLE_OUTCOME_LATE: 2,
+  /**
+   * SETTLE_OUTCOME_UNKNOWN - This owner does not know the id, for example after a takeover. The writer's own clock decides, as it does when
+   * Settle fails: the record was in time if it was committed within `lasts_ms`.
+   */
+  SETTLE_OUTCOME_UNKNOWN: 3,
+  UNRECOGNIZED: -1,
+} as const;
+
+export type SettleOutcome = typeof SettleOutcome[keyof typeof SettleOutcome];
+
+export namespace SettleOutcome {
+  export type SETTLE_OUTCOME_UNSPECIFIED = typeof SettleOutcome.SETTLE_OUTCOME_UNSPECIFIED;
+  export type SETTLE_OUTCOME_IN_TIME = typeof SettleOutcome.SETTLE_OUTCOME_IN_TIME;
+  export type SETTLE_OUTCOME_LATE = typeof SettleOutcome.SETTLE_OUTCOME_LATE;
+  export type SETTLE_OUTCOME_UNKNOWN = typeof SettleOutcome.SETTLE_OUTCOME_UNKNOWN;
+  export type UNRECOGNIZED = typeof SettleOutcome.UNRECOGNIZED;
+}
+
 export interface NextRequest {
   /** The user key. */
   uid: bigint;
@@ -163,7 +189,288 @@ export interface AdvanceResponse {
   routingDelta?: RoutingDelta | undefined;
 }
 
-/** A batch of 1 to 1,024 operations in columns. Operation i consists of uids[i], counts[i] and an optional floor. */
+export interface NextKeyRequest {
+  /** 1 to 512 bytes of well-formed UTF-8. Keys are compared byte by byte, without normalization or case folding. */
+  key: string;
+  /** How many numbers to hand out, at most 1,000,000. 0 means 1. */
+  count: number;
+  /** The highest number that the caller has seen for this key. The call returns a higher one or fails. 0: none. */
+  floor: bigint;
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+/** The encoded request has at most 1 MiB. */
+export interface NextManyKeysRequest {
+  /** At most 10,000 keys; a key may repeat and gets a number each time. Ill-formed UTF-8 fails the whole call. */
+  keys: string[];
+  /** For each key, the highest number that the caller has seen, or 0. Empty: no floors. */
+  floors: bigint[];
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface CurrentKeyRequest {
+  /** See NextKeyRequest.key. */
+  key: string;
+  /** The highest number that the caller has seen for this key. 0: none. */
+  floor: bigint;
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface AdvanceKeyRequest {
+  /** See NextKeyRequest.key. */
+  key: string;
+  /** See AdvanceRequest.to. */
+  to: bigint;
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?: Version | undefined;
+}
+
+export interface ReserveRequest {
+  /** The counter. One of the two must be set. */
+  counter?:
+    | //
+    /** The counter of a uid. */
+    { $case: "uid"; value: bigint }
+    | //
+    /** The counter of a key. See NextKeyRequest.key. */
+    { $case: "key"; value: string }
+    | undefined;
+  /**
+   * Names the reservation: 1 to 128 bytes that no other write uses, such as a random UUID. A repeated call with the
+   * same id returns the same number, as long as the counter's owner remembers the reservation.
+   */
+  id: string;
+  /** The highest number that the caller had seen for this counter before its first attempt. 0: none. */
+  floor: bigint;
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface ReserveResponse {
+  /** The reserved number. */
+  seq: bigint;
+  /**
+   * The record must be visible within this time, counted from when the caller FIRST sent this id. A repeated call
+   * returns what is left. 0: the reservation is settled or has expired, so store nothing under this number.
+   */
+  lastsMs: number;
+  /** The epoch of the section. */
+  epoch: bigint;
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?: RoutingDelta | undefined;
+}
+
+export interface SettleRequest {
+  /** The counter. One of the two must be set. */
+  counter?:
+    | //
+    /** The counter of a uid. */
+    { $case: "uid"; value: bigint }
+    | //
+    /** The counter of a key. See NextKeyRequest.key. */
+    { $case: "key"; value: string }
+    | undefined;
+  /** The id that was sent to Reserve. The response to that call need not have arrived. */
+  id: string;
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface SettleResponse {
+  /** Whether the writer was in time. It overrules the writer's own clock. */
+  outcome: SettleOutcome;
+  /**
+   * The reserved number, or 0 if the reservation is unknown. If the writer used another number, a retry of its Reserve
+   * reached a second owner, and it must treat the outcome as SETTLE_OUTCOME_UNKNOWN.
+   */
+  seq: bigint;
+  /** The epoch of the section. */
+  epoch: bigint;
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?: RoutingDelta | undefined;
+}
+
+export interface StableRequest {
+  /** The counter. One of the two must be set. */
+  counter?:
+    | //
+    /** The counter of a uid. */
+    { $case: "uid"; value: bigint }
+    | //
+    /** The counter of a key. See NextKeyRequest.key. */
+    { $case: "key"; value: string }
+    | undefined;
+  /** The reader's cursor: a stable number that this reader got earlier, or 0. It only decides when a wait ends. */
+  after: bigint;
+  /**
+   * How long to wait while the stable number is unknown or not above `after`. The wait is cut to 60,000 and ends just
+   * before the call's deadline (10 s if it has none). The call then succeeds with what is known. 0: do not wait.
+   */
+  waitMs: number;
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface StableResponse {
+  /**
+   * No record at or below this number can still appear. It may be below `after`: keep the higher of the two. Absent:
+   * the owner does not know yet, for example for one write timeout after a takeover.
+   */
+  stable?:
+    | bigint
+    | undefined;
+  /** No number above this one has been handed out. */
+  latest: bigint;
+  /**
+   * `latest` is stable this long after the response ARRIVED, whatever happens to the owner. Clock drift is included. A
+   * reader that remembers this makes progress however often owners change. 0: it is stable now.
+   */
+  latestStableInMs: number;
+  /** The epoch of the section. */
+  epoch: bigint;
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?: RoutingDelta | undefined;
+}
+
+/**
+ * Changes the counters that a stream watches. A message has at most 1,024 additions and 1,024 removals, and a stream
+ * has at most 100,000 watches.
+ */
+export interface WatchCountersRequest {
+  /** The watches to start. One whose id is in use replaces the earlier watch. */
+  add: WatchedCounter[];
+  /** The ids of the watches to end, applied before `add`. Unknown ids are ignored. */
+  remove: number[];
+  /** The version of the caller's routing table. If absent, the first response includes the table. */
+  routingVersion?: Version | undefined;
+}
+
+export interface WatchedCounter {
+  /** The counter. One of the two must be set. */
+  counter?:
+    | //
+    /** The counter of a uid. */
+    { $case: "uid"; value: bigint }
+    | //
+    /** The counter of a key. See NextKeyRequest.key. */
+    { $case: "key"; value: string }
+    | undefined;
+  /** An id chosen by the caller, which the events of this watch carry. */
+  watchId: number;
+  /** See StableRequest.after. */
+  after: bigint;
+}
+
+/**
+ * A response without events is a heartbeat. An AllocSvr sends a response about once a second, but only while it holds a
+ * valid lease. After 3 s of silence, cancel the stream, find the owners again and watch from the current cursors.
+ */
+export interface WatchCountersResponse {
+  /** At most 1,024 events. */
+  events: WatchEvent[];
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?: RoutingDelta | undefined;
+}
+
+/**
+ * A watch gets one event when it starts. After that it gets one when `stable` rises above `after` and all earlier
+ * events, or when `latest` has risen, but at most ten a second.
+ */
+export interface WatchEvent {
+  /** See WatchedCounter.watch_id. */
+  watchId: number;
+  /** See StableResponse.stable. */
+  stable?:
+    | bigint
+    | undefined;
+  /** See StableResponse.latest. */
+  latest: bigint;
+  /**
+   * See StableResponse.latest_stable_in_ms. A crash makes all counters of the failed owner jump, so the new owner adds
+   * up to one write timeout for idle counters if there are many. Their readers then do not all read at once.
+   */
+  latestStableInMs: number;
+  /** The epoch of the section. */
+  epoch: bigint;
+  /** If set, this watch has ended and only `watch_id` is valid. Handle it like the error of a call. */
+  error?: ErrorDetail | undefined;
+}
+
+/**
+ * A batch of 1 to 1,024 operations in columns. Operation i consists of uids[i] or key i, counts[i] and an optional
+ * floor. A frame has uids or keys, never both. Its `keys` and `reservation_ids` have at most 30,000 bytes together.
+ */
 export interface OpsFrame {
   /** An id chosen by the caller. It must be unique among the unanswered frames of the stream. */
   id: number;
@@ -195,6 +502,26 @@ export interface OpsFrame {
    * covers all operations in order.
    */
   floorPlaces: number[];
+  /**
+   * The UTF-8 bytes of all keys, concatenated. Send keys only if the routing table has key slots: a server of release
+   * 0.1.0 sees a frame without operations and ends the stream.
+   */
+  keys: Buffer;
+  /** For each operation, the offset in `keys` at which its key ends. A key begins where the previous one ends. */
+  keyEnds: number[];
+  /**
+   * For each operation, what it does. 0: Next or Current. 1: Reserve, with a count of 1. 2: Settle, with a count of 0.
+   * 3: Stable without a wait, with a count of 0. Empty: 0 for all. A server of release 0.1.0 ignores this column, so it
+   * serves Reserve as Next and the other two as Current.
+   */
+  kinds: number[];
+  /** The ids of all Reserve and Settle operations, concatenated. See ReserveRequest.id. */
+  reservationIds: Buffer;
+  /**
+   * For each operation, the offset in `reservation_ids` at which its id ends. Other kinds have an id of no bytes.
+   * Empty: no operation has an id.
+   */
+  reservationIdEnds: number[];
 }
 
 /**
@@ -227,7 +554,22 @@ export interface OpsReply {
     | RoutingTable
     | undefined;
   /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
-  routingDelta?: RoutingDelta | undefined;
+  routingDelta?:
+    | RoutingDelta
+    | undefined;
+  /**
+   * For each result, what it is. Empty: 0 for all, as from every server of release 0.1.0.
+   *  0: The result of Next or Current, or an error. The number is NOT reserved, whatever the operation asked for.
+   *  1: Reserved. `durations_ms` has ReserveResponse.lasts_ms.
+   *  2, 3, 4: Settled in time, late, or unknown. `seqs` has SettleResponse.seq.
+   *  5, 6: The stable number is known, or not known. `seqs` has StableResponse.latest, and `durations_ms` has
+   *        StableResponse.latest_stable_in_ms.
+   */
+  kinds: number[];
+  /** For each result, the duration that its kind defines, or 0. Empty if `kinds` is empty. */
+  durationsMs: number[];
+  /** For each result, the stable number if its kind is 5, or else 0. Empty if `kinds` is empty. */
+  stables: bigint[];
 }
 
 export interface OpError {
@@ -1093,6 +1435,1394 @@ export const AdvanceResponse: MessageFns<AdvanceResponse> = {
   },
 };
 
+function createBaseNextKeyRequest(): NextKeyRequest {
+  return { key: "", count: 0, floor: 0n, routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const NextKeyRequest: MessageFns<NextKeyRequest> = {
+  encode(message: NextKeyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.count !== 0) {
+      writer.uint32(16).uint32(message.count);
+    }
+    if (message.floor !== 0n) {
+      if (BigInt.asUintN(64, message.floor) !== message.floor) {
+        throw new globalThis.Error("value provided for field message.floor of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.floor);
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(34).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(42).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(48).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NextKeyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNextKeyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.floor = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseNextManyKeysRequest(): NextManyKeysRequest {
+  return { keys: [], floors: [], routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const NextManyKeysRequest: MessageFns<NextManyKeysRequest> = {
+  encode(message: NextManyKeysRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.keys) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.floors.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.floors) {
+        if (BigInt.asUintN(64, v) !== v) {
+          throw new globalThis.Error("a value provided in array field floors of type uint64 is too large");
+        }
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(34).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(40).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NextManyKeysRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNextManyKeysRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.keys.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.floors.push(reader.uint64() as bigint);
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.floors.push(reader.uint64() as bigint);
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCurrentKeyRequest(): CurrentKeyRequest {
+  return { key: "", floor: 0n, routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const CurrentKeyRequest: MessageFns<CurrentKeyRequest> = {
+  encode(message: CurrentKeyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.floor !== 0n) {
+      if (BigInt.asUintN(64, message.floor) !== message.floor) {
+        throw new globalThis.Error("value provided for field message.floor of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.floor);
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(34).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(40).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CurrentKeyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCurrentKeyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.floor = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAdvanceKeyRequest(): AdvanceKeyRequest {
+  return { key: "", to: 0n, routingVersion: undefined, heardVersion: undefined };
+}
+
+export const AdvanceKeyRequest: MessageFns<AdvanceKeyRequest> = {
+  encode(message: AdvanceKeyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.to !== 0n) {
+      if (BigInt.asUintN(64, message.to) !== message.to) {
+        throw new globalThis.Error("value provided for field message.to of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.to);
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AdvanceKeyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAdvanceKeyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.to = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReserveRequest(): ReserveRequest {
+  return { counter: undefined, id: "", floor: 0n, routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const ReserveRequest: MessageFns<ReserveRequest> = {
+  encode(message: ReserveRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    switch (message.counter?.$case) {
+      case "uid":
+        if (BigInt.asUintN(64, message.counter.value) !== message.counter.value) {
+          throw new globalThis.Error("value provided for field message.counter.value of type uint64 too large");
+        }
+        writer.uint32(8).uint64(message.counter.value);
+        break;
+      case "key":
+        writer.uint32(18).string(message.counter.value);
+        break;
+    }
+    if (message.id !== "") {
+      writer.uint32(26).string(message.id);
+    }
+    if (message.floor !== 0n) {
+      if (BigInt.asUintN(64, message.floor) !== message.floor) {
+        throw new globalThis.Error("value provided for field message.floor of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.floor);
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(42).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(50).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(56).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReserveRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReserveRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.counter = { $case: "uid", value: reader.uint64() as bigint };
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.counter = { $case: "key", value: reader.string() };
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.floor = reader.uint64() as bigint;
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReserveResponse(): ReserveResponse {
+  return { seq: 0n, lastsMs: 0, epoch: 0n, routing: undefined, routingDelta: undefined };
+}
+
+export const ReserveResponse: MessageFns<ReserveResponse> = {
+  encode(message: ReserveResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.seq !== 0n) {
+      if (BigInt.asUintN(64, message.seq) !== message.seq) {
+        throw new globalThis.Error("value provided for field message.seq of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.seq);
+    }
+    if (message.lastsMs !== 0) {
+      writer.uint32(16).uint32(message.lastsMs);
+    }
+    if (message.epoch !== 0n) {
+      if (BigInt.asUintN(64, message.epoch) !== message.epoch) {
+        throw new globalThis.Error("value provided for field message.epoch of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.epoch);
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(34).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(42).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReserveResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReserveResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.seq = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.lastsMs = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.epoch = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSettleRequest(): SettleRequest {
+  return { counter: undefined, id: "", routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const SettleRequest: MessageFns<SettleRequest> = {
+  encode(message: SettleRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    switch (message.counter?.$case) {
+      case "uid":
+        if (BigInt.asUintN(64, message.counter.value) !== message.counter.value) {
+          throw new globalThis.Error("value provided for field message.counter.value of type uint64 too large");
+        }
+        writer.uint32(8).uint64(message.counter.value);
+        break;
+      case "key":
+        writer.uint32(18).string(message.counter.value);
+        break;
+    }
+    if (message.id !== "") {
+      writer.uint32(26).string(message.id);
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(34).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(42).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(48).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SettleRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSettleRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.counter = { $case: "uid", value: reader.uint64() as bigint };
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.counter = { $case: "key", value: reader.string() };
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSettleResponse(): SettleResponse {
+  return { outcome: 0, seq: 0n, epoch: 0n, routing: undefined, routingDelta: undefined };
+}
+
+export const SettleResponse: MessageFns<SettleResponse> = {
+  encode(message: SettleResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.outcome !== 0) {
+      writer.uint32(8).int32(message.outcome);
+    }
+    if (message.seq !== 0n) {
+      if (BigInt.asUintN(64, message.seq) !== message.seq) {
+        throw new globalThis.Error("value provided for field message.seq of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.seq);
+    }
+    if (message.epoch !== 0n) {
+      if (BigInt.asUintN(64, message.epoch) !== message.epoch) {
+        throw new globalThis.Error("value provided for field message.epoch of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.epoch);
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(34).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(42).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SettleResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSettleResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.outcome = reader.int32() as any;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.seq = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.epoch = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStableRequest(): StableRequest {
+  return {
+    counter: undefined,
+    after: 0n,
+    waitMs: 0,
+    routingVersion: undefined,
+    heardVersion: undefined,
+    strict: false,
+  };
+}
+
+export const StableRequest: MessageFns<StableRequest> = {
+  encode(message: StableRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    switch (message.counter?.$case) {
+      case "uid":
+        if (BigInt.asUintN(64, message.counter.value) !== message.counter.value) {
+          throw new globalThis.Error("value provided for field message.counter.value of type uint64 too large");
+        }
+        writer.uint32(8).uint64(message.counter.value);
+        break;
+      case "key":
+        writer.uint32(18).string(message.counter.value);
+        break;
+    }
+    if (message.after !== 0n) {
+      if (BigInt.asUintN(64, message.after) !== message.after) {
+        throw new globalThis.Error("value provided for field message.after of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.after);
+    }
+    if (message.waitMs !== 0) {
+      writer.uint32(32).uint32(message.waitMs);
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(42).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(50).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(56).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StableRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStableRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.counter = { $case: "uid", value: reader.uint64() as bigint };
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.counter = { $case: "key", value: reader.string() };
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.after = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.waitMs = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStableResponse(): StableResponse {
+  return { stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, routing: undefined, routingDelta: undefined };
+}
+
+export const StableResponse: MessageFns<StableResponse> = {
+  encode(message: StableResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.stable !== undefined) {
+      if (BigInt.asUintN(64, message.stable) !== message.stable) {
+        throw new globalThis.Error("value provided for field message.stable of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.stable);
+    }
+    if (message.latest !== 0n) {
+      if (BigInt.asUintN(64, message.latest) !== message.latest) {
+        throw new globalThis.Error("value provided for field message.latest of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.latest);
+    }
+    if (message.latestStableInMs !== 0) {
+      writer.uint32(24).uint32(message.latestStableInMs);
+    }
+    if (message.epoch !== 0n) {
+      if (BigInt.asUintN(64, message.epoch) !== message.epoch) {
+        throw new globalThis.Error("value provided for field message.epoch of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.epoch);
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(42).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(50).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StableResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStableResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.stable = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.latest = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.latestStableInMs = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.epoch = reader.uint64() as bigint;
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWatchCountersRequest(): WatchCountersRequest {
+  return { add: [], remove: [], routingVersion: undefined };
+}
+
+export const WatchCountersRequest: MessageFns<WatchCountersRequest> = {
+  encode(message: WatchCountersRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.add) {
+      WatchedCounter.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.remove.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.remove) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WatchCountersRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWatchCountersRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.add.push(WatchedCounter.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.remove.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.remove.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWatchedCounter(): WatchedCounter {
+  return { counter: undefined, watchId: 0, after: 0n };
+}
+
+export const WatchedCounter: MessageFns<WatchedCounter> = {
+  encode(message: WatchedCounter, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    switch (message.counter?.$case) {
+      case "uid":
+        if (BigInt.asUintN(64, message.counter.value) !== message.counter.value) {
+          throw new globalThis.Error("value provided for field message.counter.value of type uint64 too large");
+        }
+        writer.uint32(8).uint64(message.counter.value);
+        break;
+      case "key":
+        writer.uint32(18).string(message.counter.value);
+        break;
+    }
+    if (message.watchId !== 0) {
+      writer.uint32(24).uint32(message.watchId);
+    }
+    if (message.after !== 0n) {
+      if (BigInt.asUintN(64, message.after) !== message.after) {
+        throw new globalThis.Error("value provided for field message.after of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.after);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WatchedCounter {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWatchedCounter();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.counter = { $case: "uid", value: reader.uint64() as bigint };
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.counter = { $case: "key", value: reader.string() };
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.watchId = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.after = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWatchCountersResponse(): WatchCountersResponse {
+  return { events: [], routing: undefined, routingDelta: undefined };
+}
+
+export const WatchCountersResponse: MessageFns<WatchCountersResponse> = {
+  encode(message: WatchCountersResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.events) {
+      WatchEvent.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(18).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WatchCountersResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWatchCountersResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.events.push(WatchEvent.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWatchEvent(): WatchEvent {
+  return { watchId: 0, stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, error: undefined };
+}
+
+export const WatchEvent: MessageFns<WatchEvent> = {
+  encode(message: WatchEvent, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.watchId !== 0) {
+      writer.uint32(8).uint32(message.watchId);
+    }
+    if (message.stable !== undefined) {
+      if (BigInt.asUintN(64, message.stable) !== message.stable) {
+        throw new globalThis.Error("value provided for field message.stable of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.stable);
+    }
+    if (message.latest !== 0n) {
+      if (BigInt.asUintN(64, message.latest) !== message.latest) {
+        throw new globalThis.Error("value provided for field message.latest of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.latest);
+    }
+    if (message.latestStableInMs !== 0) {
+      writer.uint32(32).uint32(message.latestStableInMs);
+    }
+    if (message.epoch !== 0n) {
+      if (BigInt.asUintN(64, message.epoch) !== message.epoch) {
+        throw new globalThis.Error("value provided for field message.epoch of type uint64 too large");
+      }
+      writer.uint32(40).uint64(message.epoch);
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(50).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WatchEvent {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWatchEvent();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.watchId = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.stable = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.latest = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.latestStableInMs = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.epoch = reader.uint64() as bigint;
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseOpsFrame(): OpsFrame {
   return {
     id: 0,
@@ -1105,6 +2835,11 @@ function createBaseOpsFrame(): OpsFrame {
     floors: [],
     traceparent: "",
     floorPlaces: [],
+    keys: Buffer.alloc(0),
+    keyEnds: [],
+    kinds: [],
+    reservationIds: Buffer.alloc(0),
+    reservationIdEnds: [],
   };
 }
 
@@ -1158,6 +2893,33 @@ export const OpsFrame: MessageFns<OpsFrame> = {
     if (message.floorPlaces.length !== 0) {
       writer.uint32(82).fork();
       for (const v of message.floorPlaces) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.keys.length !== 0) {
+      writer.uint32(90).bytes(message.keys);
+    }
+    if (message.keyEnds.length !== 0) {
+      writer.uint32(98).fork();
+      for (const v of message.keyEnds) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.kinds.length !== 0) {
+      writer.uint32(106).fork();
+      for (const v of message.kinds) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.reservationIds.length !== 0) {
+      writer.uint32(114).bytes(message.reservationIds);
+    }
+    if (message.reservationIdEnds.length !== 0) {
+      writer.uint32(122).fork();
+      for (const v of message.reservationIdEnds) {
         writer.fixed32(v);
       }
       writer.join();
@@ -1298,6 +3060,76 @@ export const OpsFrame: MessageFns<OpsFrame> = {
 
             break;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.keys = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 12: {
+            if (tag === 101) {
+              message.keyEnds.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 98) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.keyEnds.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 13: {
+            if (tag === 109) {
+              message.kinds.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 106) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.kinds.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.reservationIds = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 15: {
+            if (tag === 125) {
+              message.reservationIdEnds.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 122) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.reservationIdEnds.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1322,6 +3154,9 @@ function createBaseOpsReply(): OpsReply {
     errors: [],
     routing: undefined,
     routingDelta: undefined,
+    kinds: [],
+    durationsMs: [],
+    stables: [],
   };
 }
 
@@ -1378,6 +3213,30 @@ export const OpsReply: MessageFns<OpsReply> = {
     }
     if (message.routingDelta !== undefined) {
       RoutingDelta.encode(message.routingDelta, writer.uint32(74).fork()).join();
+    }
+    if (message.kinds.length !== 0) {
+      writer.uint32(82).fork();
+      for (const v of message.kinds) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.durationsMs.length !== 0) {
+      writer.uint32(90).fork();
+      for (const v of message.durationsMs) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    if (message.stables.length !== 0) {
+      writer.uint32(98).fork();
+      for (const v of message.stables) {
+        if (BigInt.asUintN(64, v) !== v) {
+          throw new globalThis.Error("a value provided in array field stables of type fixed64 is too large");
+        }
+        writer.fixed64(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -1506,6 +3365,60 @@ export const OpsReply: MessageFns<OpsReply> = {
 
             message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
             continue;
+          }
+          case 10: {
+            if (tag === 85) {
+              message.kinds.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 82) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.kinds.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 11: {
+            if (tag === 93) {
+              message.durationsMs.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 90) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.durationsMs.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 12: {
+            if (tag === 97) {
+              message.stables.push(reader.fixed64() as bigint);
+
+              continue;
+            }
+
+            if (tag === 98) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.stables.push(reader.fixed64() as bigint);
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -1724,6 +3637,33 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
  *
  * Every call is safe to retry, because a lost response causes a gap and never a duplicate. The unary methods are the
  * simplest to use. Exchange is more efficient for clients with many concurrent calls.
+ *
+ * Routing. Call any AllocSvr. A failed call has an ErrorDetail in the trailer `seqsvr-error-bin`. If its code is
+ * NOT_OWNER, repeat the call at `redirect_address`. If it is UNAVAILABLE or RESOURCE_EXHAUSTED, repeat the call after
+ * `retry_after_ms`. If a node does not answer, try another. A routing table only saves the redirect.
+ *
+ * Keys. A key is any text of 1 to 512 bytes. The server hashes it to one of the cluster's key slots, so a client needs
+ * no hash function. Keys that share a slot share a counter, which causes gaps but never duplicates or disorder. The key
+ * "42" and the uid 42 are different counters. A cluster without key slots answers INVALID_ARGUMENT.
+ *
+ * Readers. A reader that asks its database for "everything above 100" misses record 101 if record 102 was committed
+ * first. The stable number prevents that: no record at or below it can still appear. It relies on the cluster's write
+ * timeout (10 s by default): a record is visible within that time after its writer asked for the number, or never.
+ *
+ * A writer does this for each record:
+ *  1. Note the time, make a new random id and call Reserve. Retries use the same id and keep the noted time.
+ *  2. Store the record under `seq`. Give up when `lasts_ms` has passed since the noted time.
+ *  3. Call Settle, but only if the record is certainly committed or certainly never will be. After an error with an
+ *     unknown outcome, do nothing: the reservation expires.
+ *  4. If the record was late (see SettleOutcome), start again and store it under the new number, as an upsert.
+ *
+ * A reader keeps a cursor, which starts at 0, and repeats this:
+ *  1. Call Stable with the cursor as `after`, or wait for an event of Watch.
+ *  2. AFTER the answer, read the records in (cursor, stable] from a view that holds everything committed so far. A
+ *     lagging replica or an older transaction does not qualify.
+ *  3. Save `stable` as the cursor if it is higher. Never save the highest number that was read.
+ *
+ * Servers of release 0.1.0 answer UNIMPLEMENTED to the methods for keys and readers.
  */
 export type SeqServiceService = typeof SeqServiceService;
 export const SeqServiceService = {
@@ -1780,6 +3720,93 @@ export const SeqServiceService = {
     responseSerialize: (value: OpsReply): Buffer => Buffer.from(OpsReply.encode(value).finish()),
     responseDeserialize: (value: Buffer): OpsReply => OpsReply.decode(value),
   },
+  /** Hands out `count` consecutive numbers for one key. */
+  nextKey: {
+    path: "/seqsvr.v1.SeqService/NextKey" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: NextKeyRequest): Buffer => Buffer.from(NextKeyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): NextKeyRequest => NextKeyRequest.decode(value),
+    responseSerialize: (value: NextResponse): Buffer => Buffer.from(NextResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): NextResponse => NextResponse.decode(value),
+  },
+  /** Hands out one number for each of many keys that this AllocSvr serves. Each item succeeds or fails independently. */
+  nextManyKeys: {
+    path: "/seqsvr.v1.SeqService/NextManyKeys" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: NextManyKeysRequest): Buffer => Buffer.from(NextManyKeysRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): NextManyKeysRequest => NextManyKeysRequest.decode(value),
+    responseSerialize: (value: NextManyResponse): Buffer => Buffer.from(NextManyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): NextManyResponse => NextManyResponse.decode(value),
+  },
+  /** Returns an upper bound of the last number handed out for a key. `exact` is always false. */
+  currentKey: {
+    path: "/seqsvr.v1.SeqService/CurrentKey" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CurrentKeyRequest): Buffer => Buffer.from(CurrentKeyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CurrentKeyRequest => CurrentKeyRequest.decode(value),
+    responseSerialize: (value: CurrentResponse): Buffer => Buffer.from(CurrentResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CurrentResponse => CurrentResponse.decode(value),
+  },
+  /** Advances the counter of a key, so that its next number is above `to`. Never moves it back. Idempotent. */
+  advanceKey: {
+    path: "/seqsvr.v1.SeqService/AdvanceKey" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AdvanceKeyRequest): Buffer => Buffer.from(AdvanceKeyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AdvanceKeyRequest => AdvanceKeyRequest.decode(value),
+    responseSerialize: (value: AdvanceResponse): Buffer => Buffer.from(AdvanceResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AdvanceResponse => AdvanceResponse.decode(value),
+  },
+  /** Hands out one number and keeps the stable number below it until it is settled or expires. */
+  reserve: {
+    path: "/seqsvr.v1.SeqService/Reserve" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ReserveRequest): Buffer => Buffer.from(ReserveRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ReserveRequest => ReserveRequest.decode(value),
+    responseSerialize: (value: ReserveResponse): Buffer => Buffer.from(ReserveResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ReserveResponse => ReserveResponse.decode(value),
+  },
+  /** Ends a reservation, so that readers need not wait for it to expire, and says whether it was in time. Idempotent. */
+  settle: {
+    path: "/seqsvr.v1.SeqService/Settle" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: SettleRequest): Buffer => Buffer.from(SettleRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): SettleRequest => SettleRequest.decode(value),
+    responseSerialize: (value: SettleResponse): Buffer => Buffer.from(SettleResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): SettleResponse => SettleResponse.decode(value),
+  },
+  /**
+   * Returns the stable number of a counter, and can wait for it to rise. A number from Next or Advance has no
+   * reservation to settle, so it becomes stable only after the write timeout.
+   */
+  stable: {
+    path: "/seqsvr.v1.SeqService/Stable" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: StableRequest): Buffer => Buffer.from(StableRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): StableRequest => StableRequest.decode(value),
+    responseSerialize: (value: StableResponse): Buffer => Buffer.from(StableResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): StableResponse => StableResponse.decode(value),
+  },
+  /**
+   * Reports the stable numbers of many counters that this AllocSvr serves. The stream lasts until the caller cancels
+   * it, even if the caller has finished sending.
+   */
+  watch: {
+    path: "/seqsvr.v1.SeqService/Watch" as const,
+    requestStream: true as const,
+    responseStream: true as const,
+    requestSerialize: (value: WatchCountersRequest): Buffer => Buffer.from(WatchCountersRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): WatchCountersRequest => WatchCountersRequest.decode(value),
+    responseSerialize: (value: WatchCountersResponse): Buffer =>
+      Buffer.from(WatchCountersResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): WatchCountersResponse => WatchCountersResponse.decode(value),
+  },
 } as const;
 
 export interface SeqServiceServer extends UntypedServiceImplementation {
@@ -1796,6 +3823,28 @@ export interface SeqServiceServer extends UntypedServiceImplementation {
    * independently, but an invalid frame ends the stream.
    */
   exchange: handleBidiStreamingCall<OpsFrame, OpsReply>;
+  /** Hands out `count` consecutive numbers for one key. */
+  nextKey: handleUnaryCall<NextKeyRequest, NextResponse>;
+  /** Hands out one number for each of many keys that this AllocSvr serves. Each item succeeds or fails independently. */
+  nextManyKeys: handleUnaryCall<NextManyKeysRequest, NextManyResponse>;
+  /** Returns an upper bound of the last number handed out for a key. `exact` is always false. */
+  currentKey: handleUnaryCall<CurrentKeyRequest, CurrentResponse>;
+  /** Advances the counter of a key, so that its next number is above `to`. Never moves it back. Idempotent. */
+  advanceKey: handleUnaryCall<AdvanceKeyRequest, AdvanceResponse>;
+  /** Hands out one number and keeps the stable number below it until it is settled or expires. */
+  reserve: handleUnaryCall<ReserveRequest, ReserveResponse>;
+  /** Ends a reservation, so that readers need not wait for it to expire, and says whether it was in time. Idempotent. */
+  settle: handleUnaryCall<SettleRequest, SettleResponse>;
+  /**
+   * Returns the stable number of a counter, and can wait for it to rise. A number from Next or Advance has no
+   * reservation to settle, so it becomes stable only after the write timeout.
+   */
+  stable: handleUnaryCall<StableRequest, StableResponse>;
+  /**
+   * Reports the stable numbers of many counters that this AllocSvr serves. The stream lasts until the caller cancels
+   * it, even if the caller has finished sending.
+   */
+  watch: handleBidiStreamingCall<WatchCountersRequest, WatchCountersResponse>;
 }
 
 export interface SeqServiceClient extends Client {
@@ -1867,6 +3916,131 @@ export interface SeqServiceClient extends Client {
   exchange(): ClientDuplexStream<OpsFrame, OpsReply>;
   exchange(options: Partial<CallOptions>): ClientDuplexStream<OpsFrame, OpsReply>;
   exchange(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<OpsFrame, OpsReply>;
+  /** Hands out `count` consecutive numbers for one key. */
+  nextKey(
+    request: NextKeyRequest,
+    callback: (error: ServiceError | null, response: NextResponse) => void,
+  ): ClientUnaryCall;
+  nextKey(
+    request: NextKeyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: NextResponse) => void,
+  ): ClientUnaryCall;
+  nextKey(
+    request: NextKeyRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: NextResponse) => void,
+  ): ClientUnaryCall;
+  /** Hands out one number for each of many keys that this AllocSvr serves. Each item succeeds or fails independently. */
+  nextManyKeys(
+    request: NextManyKeysRequest,
+    callback: (error: ServiceError | null, response: NextManyResponse) => void,
+  ): ClientUnaryCall;
+  nextManyKeys(
+    request: NextManyKeysRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: NextManyResponse) => void,
+  ): ClientUnaryCall;
+  nextManyKeys(
+    request: NextManyKeysRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: NextManyResponse) => void,
+  ): ClientUnaryCall;
+  /** Returns an upper bound of the last number handed out for a key. `exact` is always false. */
+  currentKey(
+    request: CurrentKeyRequest,
+    callback: (error: ServiceError | null, response: CurrentResponse) => void,
+  ): ClientUnaryCall;
+  currentKey(
+    request: CurrentKeyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: CurrentResponse) => void,
+  ): ClientUnaryCall;
+  currentKey(
+    request: CurrentKeyRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: CurrentResponse) => void,
+  ): ClientUnaryCall;
+  /** Advances the counter of a key, so that its next number is above `to`. Never moves it back. Idempotent. */
+  advanceKey(
+    request: AdvanceKeyRequest,
+    callback: (error: ServiceError | null, response: AdvanceResponse) => void,
+  ): ClientUnaryCall;
+  advanceKey(
+    request: AdvanceKeyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AdvanceResponse) => void,
+  ): ClientUnaryCall;
+  advanceKey(
+    request: AdvanceKeyRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AdvanceResponse) => void,
+  ): ClientUnaryCall;
+  /** Hands out one number and keeps the stable number below it until it is settled or expires. */
+  reserve(
+    request: ReserveRequest,
+    callback: (error: ServiceError | null, response: ReserveResponse) => void,
+  ): ClientUnaryCall;
+  reserve(
+    request: ReserveRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReserveResponse) => void,
+  ): ClientUnaryCall;
+  reserve(
+    request: ReserveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReserveResponse) => void,
+  ): ClientUnaryCall;
+  /** Ends a reservation, so that readers need not wait for it to expire, and says whether it was in time. Idempotent. */
+  settle(
+    request: SettleRequest,
+    callback: (error: ServiceError | null, response: SettleResponse) => void,
+  ): ClientUnaryCall;
+  settle(
+    request: SettleRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: SettleResponse) => void,
+  ): ClientUnaryCall;
+  settle(
+    request: SettleRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: SettleResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Returns the stable number of a counter, and can wait for it to rise. A number from Next or Advance has no
+   * reservation to settle, so it becomes stable only after the write timeout.
+   */
+  stable(
+    request: StableRequest,
+    callback: (error: ServiceError | null, response: StableResponse) => void,
+  ): ClientUnaryCall;
+  stable(
+    request: StableRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StableResponse) => void,
+  ): ClientUnaryCall;
+  stable(
+    request: StableRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StableResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Reports the stable numbers of many counters that this AllocSvr serves. The stream lasts until the caller cancels
+   * it, even if the caller has finished sending.
+   */
+  watch(): ClientDuplexStream<WatchCountersRequest, WatchCountersResponse>;
+  watch(options: Partial<CallOptions>): ClientDuplexStream<WatchCountersRequest, WatchCountersResponse>;
+  watch(
+    metadata: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientDuplexStream<WatchCountersRequest, WatchCountersResponse>;
 }
 
 export const SeqServiceClient = makeGenericClientConstructor(SeqServiceService, "seqsvr.v1.SeqService") as unknown as {
