@@ -1,4 +1,4 @@
-import type { AllocId, Incarnation, SectionId } from '../model/ids.js';
+import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../model/ids.js';
 import type { LeaseTerms } from '../model/lease.js';
 import type { Policy } from '../model/policy.js';
 import type { Version } from '../model/version.js';
@@ -49,6 +49,8 @@ export interface ClusterView {
   readonly dead: ReadonlySet<Incarnation>;
   /** Covers the whole set, in section order. */
   readonly ownedRanges: readonly OwnedRange[];
+  /** `undefined` if the set has no key sections. */
+  readonly firstKeySection?: number | undefined;
 }
 
 /** A range and the incarnation that should receive it. */
@@ -72,4 +74,14 @@ export type LoadMap = ReadonlyMap<SectionId, number>;
 /** Counts the sections of all ranges. */
 export function sectionsIn(ranges: readonly SectionRange[]): number {
   return ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
+}
+
+/** Returns the parts of the ranges that lie in [from, to). */
+export function clipRanges(ranges: readonly OwnedRange[], { from, to }: { readonly from: number; readonly to: number }): readonly OwnedRange[] {
+  return ranges.flatMap((owned) => {
+    const first = Math.max(from, owned.firstSection);
+    const sectionCount = Math.min(to, owned.firstSection + owned.sectionCount) - first;
+    if (sectionCount === owned.sectionCount) return owned;
+    return sectionCount <= 0 ? [] : { ...owned, firstSection: toSectionId(first), sectionCount };
+  });
 }

@@ -1,7 +1,7 @@
 import { SeqError } from '../base/errors.js';
-import { type AllocId, type Incarnation, toSectionId } from '../model/ids.js';
+import type { AllocId, Incarnation } from '../model/ids.js';
 import { mergeAdjacent } from './balancer.js';
-import type { Candidate, OwnedRange, Move, SectionRange } from './cluster-view.js';
+import { type Candidate, clipRanges, type OwnedRange, type Move, type SectionRange } from './cluster-view.js';
 import { isOrphan, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
 import { batchOf, planForcedRebalance } from './planner.js';
 import { REASONS } from './reasons.js';
@@ -190,11 +190,7 @@ function ownedRangesIn({ view }: PlannerInput, range: RequestedRange): readonly 
   const end = firstSection + sectionCount;
   if (!Number.isSafeInteger(firstSection) || !Number.isSafeInteger(sectionCount) || firstSection < 0 || sectionCount < 1 || end > count)
     throw invalid(`sections ${show(range)} are not all in this set, which has 0..${count - 1}`);
-  return view.ownedRanges.flatMap((owned): readonly OwnedRange[] => {
-    const from = Math.max(firstSection, owned.firstSection);
-    const till = Math.min(end, owned.firstSection + owned.sectionCount);
-    return from >= till ? [] : [{ ...owned, firstSection: toSectionId(from), sectionCount: till - from }];
-  });
+  return clipRanges(view.ownedRanges, { from: firstSection, to: end });
 }
 
 /** Whether the target owns the range and keeps it, or is about to receive it. */

@@ -1,6 +1,6 @@
 import type { AllocId, Incarnation } from '../model/ids.js';
 import { type WeightedRange, weightedRangesOf, type Target, weightsOf } from './balancer.js';
-import type { Candidate, ClusterView, OwnedRange, LoadMap } from './cluster-view.js';
+import { type Candidate, clipRanges, type ClusterView, type OwnedRange, type LoadMap } from './cluster-view.js';
 
 /** Everything that the planner reads. The same input always produces the same plan. */
 export interface PlannerInput {
@@ -35,7 +35,20 @@ export function hasMoves({ ownedRanges }: ClusterView): boolean {
   return ownedRanges.some(({ next }) => next !== undefined);
 }
 
-/** The weighted ranges of the set, and the weight that each incarnation owns or is about to receive. */
+/**
+ * Indexes the uid sections and the key sections apart, so that each kind is spread evenly in its own right. The key
+ * sections are few and all equally hot. In one pool with thousands of uid sections they would land on a single AllocSvr.
+ */
+export function poolsOf(input: PlannerInput): readonly PlacementIndex[] {
+  const { ownedRanges, firstKeySection } = input.view;
+  if (firstKeySection === undefined) return [new PlacementIndex(input)];
+  return [
+    new PlacementIndex(input, clipRanges(ownedRanges, { from: 0, to: firstKeySection })),
+    new PlacementIndex(input, clipRanges(ownedRanges, { from: firstKeySection, to: Number.POSITIVE_INFINITY })),
+  ];
+}
+
+/** The weighted ranges of a set or a pool, and the weight that each incarnation owns or is about to receive. */
 export class PlacementIndex {
   readonly ranges: readonly WeightedRange[];
   /** Sections with a planned move that can still complete. */
@@ -43,10 +56,10 @@ export class PlacementIndex {
   readonly #mayMoveTo: ReadonlySet<Incarnation>;
   readonly #weightAt = new Map<Incarnation, number>();
 
-  constructor(input: PlannerInput) {
+  constructor(input: PlannerInput, ownedRanges = input.view.ownedRanges) {
     const { view, expired, loads } = input;
     this.#mayMoveTo = new Set(view.allocs.map(({ incarnation }) => incarnation).filter((incarnation) => !expired.has(incarnation)));
-    this.ranges = weightedRangesOf(view.ownedRanges, weightsOf(loads));
+    this.ranges = weightedRangesOf(ownedRanges, weightsOf(loads));
     let movingCount = 0;
     for (const { owned, sectionCount, weight } of this.ranges) {
       if (isOrphan(input, owned)) continue;

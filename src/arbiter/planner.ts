@@ -13,7 +13,7 @@ import {
 } from './balancer.js';
 import { type Candidate, type Move, NO_PLAN, type Plan, sectionsIn, type SectionRange } from './cluster-view.js';
 import { type MassFailure, detectMassFailure, showMassFailure } from './liveness.js';
-import { hasMoves, isOrphan, primariesIn, type PlannerInput, PlacementIndex, eligibleTargets } from './planner-input.js';
+import { hasMoves, isOrphan, primariesIn, type PlannerInput, PlacementIndex, poolsOf, eligibleTargets } from './planner-input.js';
 import { type Cause, REASONS, withNames } from './reasons.js';
 
 const PAUSED = 'paused by an operator';
@@ -109,12 +109,15 @@ function stepOf(input: PlannerInput, { isQuiet, isStuck }: Pacing, isMassFailure
 export function planAssignment(input: PlannerInput): TakeoverPlan {
   const none = { ...NO_PLAN, from: new Set<Incarnation>() };
   if (!input.view.ownedRanges.some((owned) => isOrphan(input, owned))) return none;
-  const index = new PlacementIndex(input);
   const massFailure = detectMassFailure(input);
-  const orphans = orphansOf(input, index).filter((orphan) => !isWithheld(input, massFailure, orphan));
-  const targets = index.targets(eligibleTargets(input));
-  const { returned, others } = assignToCounterHolders(orphans, targets);
-  const assigned = [...returned, ...assignToSuccessors(input, others, targets)];
+  const pools = poolsOf(input).map((index) => {
+    const due = orphansOf(input, index).filter((orphan) => !isWithheld(input, massFailure, orphan));
+    const targets = index.targets(eligibleTargets(input));
+    const { returned, others } = assignToCounterHolders(due, targets);
+    return { due, assigned: [...returned, ...assignToSuccessors(input, others, targets)] };
+  });
+  const orphans = pools.flatMap((pool) => pool.due);
+  const assigned = pools.flatMap((pool) => pool.assigned);
   if (assigned.length === 0) return none;
   const from = new Set(assigned.flatMap(({ range }) => range.owned.ownerIncarnation ?? []));
   const { cause, reason } = assignmentReason(input, orphans, assigned);
@@ -143,24 +146,26 @@ export function planDrain(input: PlannerInput): Plan {
   const leaving = new Set(view.draining.map(({ incarnation }) => incarnation).filter((incarnation) => live.has(incarnation)));
   const targets = preferredTargets(input);
   if (leaving.size === 0 || targets.length === 0) return NO_PLAN;
-  const index = new PlacementIndex(input);
-  const ranges = index.ranges.filter(
-    ({ owned }) => owned.ownerIncarnation !== undefined && leaving.has(owned.ownerIncarnation) && !index.isMoving(owned),
-  );
-  const assigned = assign(ranges, index.targets(targets));
+  const assigned = poolsOf(input).flatMap((index) => {
+    const ranges = index.ranges.filter(
+      ({ owned }) => owned.ownerIncarnation !== undefined && leaving.has(owned.ownerIncarnation) && !index.isMoving(owned),
+    );
+    return assign(ranges, index.targets(targets));
+  });
   return planOf(assigned, withNames(REASONS.draining, ownersOf(assigned)));
 }
 
 /** Plans the next rebalancing batch. It is empty if the gain is too small or a section has no live owner. */
 export function planRebalance(input: PlannerInput): Batch {
-  const index = new PlacementIndex(input);
-  const { batch, hasMore } = batchOf(rebalanceMoves(input, index, false), input, index);
+  const pools = poolsOf(input);
+  const moves = pools.flatMap((index) => rebalanceMoves(input, index, false));
+  const { batch, hasMore } = batchOf(moves, input, { movingCount: pools.reduce((sum, { movingCount }) => sum + movingCount, 0) });
   return { moves: batch, reason: batch.length === 0 ? '' : REASONS.spread, hasMore };
 }
 
 /** Plans a full rebalance for an operator. Small differences count, and standbys return what they took over. */
 export function planForcedRebalance(input: PlannerInput): readonly Move[] {
-  return rebalanceMoves(input, new PlacementIndex(input), true);
+  return poolsOf(input).flatMap((index) => rebalanceMoves(input, index, true));
 }
 
 /**
@@ -170,7 +175,7 @@ export function planForcedRebalance(input: PlannerInput): readonly Move[] {
 export function batchOf<Range extends SectionRange>(
   ranges: readonly Range[],
   { view: { policy } }: PlannerInput,
-  { movingCount }: PlacementIndex,
+  { movingCount }: Pick<PlacementIndex, 'movingCount'>,
 ): { readonly batch: readonly Range[]; readonly hasMore: boolean } {
   const room = policy.movesInFlightMax - movingCount;
   const hasRoom = room * 2 >= policy.movesInFlightMax;

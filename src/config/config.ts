@@ -34,6 +34,10 @@ export interface StoreConfig {
   /** The lease terms that the file sets explicitly. A store logs a warning if the committed terms override them. */
   readonly leaseInFile: Partial<LeaseTerms>;
   readonly raiseBy: bigint;
+  /** The number of key slots of a new cluster, or 0 for none. Absent for the default. */
+  readonly keySlots?: number;
+  /** The write timeout of a new cluster. Absent for the default. */
+  readonly writeTimeoutMs?: number;
   /** How many applied entries the log keeps, so that a member can catch up after a short absence. */
   readonly keepLogEntries: number;
   /** How many AllocSvrs a new set waits for before it assigns sections. 0 means no particular number. */
@@ -200,6 +204,8 @@ function toStoreConfig(raw: StoreSettings): Omit<StoreConfig, 'leaseInFile'> {
     geometry,
     lease: { leaseMs: leaseMsOf(raw), driftPpm: raw.drift, marginMs: raw.leaseMargin },
     raiseBy,
+    ...optional('keySlots', raw.keySlots),
+    ...optional('writeTimeoutMs', raw.writeTimeout),
     dataDir: resolve(raw.dataDir),
     advertise: advertised.address,
     peerAdvertise: advertised.peerAddress,

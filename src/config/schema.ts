@@ -4,7 +4,9 @@ import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '
 import { show } from '../base/errors.js';
 import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { parseName, UID_MAX } from '../model/ids.js';
+import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.js';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, DRIFT_MAX_PPM, LEASE_MAX_MS, LEASE_MIN_MS, MARGIN_MAX_MS } from '../model/lease.js';
+import { DEFAULT_WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MAX_MS, WRITE_TIMEOUT_MIN_MS } from '../model/stable.js';
 import * as fields from './fields.js';
 import { allocTls, storeTls } from './tls.js';
 
@@ -152,6 +154,16 @@ export const storeSchema = z.strictObject({
   raiseBy: fields
     .bigintOr(DEFAULT_RAISE_BY, { from: 1n, to: RAISE_BY_MAX })
     .describe("How much a raise adds to max_seq while a section's rate is unknown. Fixed at bootstrap."),
+  keySlots: fields
+    .optionalInteger({ from: 0, to: KEY_SLOTS_MAX })
+    .describe(
+      `How many counters the keys of a new cluster are hashed to. Defaults to ${DEFAULT_KEY_SLOT_COUNT}. Fixed at bootstrap; with 0, \`seqctl keys enable\` can create them later.`,
+    ),
+  writeTimeout: fields
+    .optionalDuration({ fromMs: WRITE_TIMEOUT_MIN_MS, toMs: WRITE_TIMEOUT_MAX_MS })
+    .describe(
+      `How long a writer may take from asking for a number until its record is visible. Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. After bootstrap it can only be raised, with \`seqctl lease set\`.`,
+    ),
   keepLogEntries: fields
     .integerOr(DEFAULT_KEEP_LOG_ENTRIES, { from: 1, to: KEEP_LOG_ENTRIES_MAX })
     .describe('How many applied entries the log keeps. A member that falls further behind receives a snapshot.'),

@@ -2,6 +2,7 @@ import { Arbiter } from '../arbiter/arbiter.js';
 import type { Candidate, ClusterView, OwnedRange, Move } from '../arbiter/cluster-view.js';
 import type { ArbiterOptions, ArbiterPort, Decision } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
+import { sectionCountOf } from '../model/geometry.js';
 import type { Incarnation } from '../model/ids.js';
 import { isSame, type Version } from '../model/version.js';
 import type { PlacementPort, PlannedMove } from '../store/arbiter-port.js';
@@ -15,6 +16,7 @@ const RANGES_PER_DECISION_MAX = 10_000;
 interface CachedView {
   readonly version: Version;
   readonly ownedRanges: readonly OwnedRange[];
+  readonly firstKeySection: number | undefined;
   readonly allocs: readonly Candidate[];
   readonly draining: readonly Candidate[];
   readonly dead: ReadonlySet<Incarnation>;
@@ -69,12 +71,13 @@ export function arbiterPortOf(node: StoreNode, clock: Clock): ArbiterPort {
 }
 
 function viewOf(state: StoreState): CachedView {
-  const { allocs, version } = state;
+  const { allocs, version, cluster } = state;
   const candidatesIn = (wanted: Alloc['state']): readonly Candidate[] =>
     allocs.filter((alloc) => alloc.state === wanted).map(({ id, incarnation, zone }) => ({ id, incarnation, zone }));
   return {
     version,
     ownedRanges: state.ownedRanges(),
+    firstKeySection: cluster?.keySlots && sectionCountOf(cluster.geometry),
     allocs: candidatesIn('joined'),
     draining: candidatesIn('draining'),
     dead: new Set(allocs.flatMap(({ dead }) => dead)),

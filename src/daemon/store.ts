@@ -2,6 +2,7 @@ import { messageOf } from '../base/errors.js';
 import { observeAll } from '../base/observer.js';
 import type { StoreConfig } from '../config/config.js';
 import { ActiveAlarms } from '../model/alarms.js';
+import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots } from '../model/keys.js';
 import type { Transport } from '../rpc/transport.js';
 import { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
@@ -53,6 +54,7 @@ function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: 
     telemetry,
     context,
     security: security.callers,
+    wire: security.transport,
     start: () => serveDataDir(config, context, security, telemetry),
   });
 }
@@ -89,7 +91,7 @@ interface StartOptions {
 
 async function startStore(config: StoreConfig, context: ProcessContext, { join, onFatal, security, telemetry }: StartOptions): Promise<Running> {
   const { clock, random, log, fail } = context;
-  const { cluster, geometry, lease, raiseBy } = config;
+  const { cluster, geometry, lease, raiseBy, writeTimeoutMs, keySlots = DEFAULT_KEY_SLOT_COUNT } = config;
   const logEvent = eventLogger<StoreEvent>(log.component('store'), STORE_LEVELS);
   const arbiterLog = log.component('arbiter');
   const alarms = new ActiveAlarms();
@@ -99,13 +101,15 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
     ...config,
     alarms,
     diskUse: () => disk?.usage,
+    adminStatus: () => telemetry?.adminStatus(),
     nodeId: join ? undefined : config.nodeId,
     wire: security.transport,
     peerWire: security.peerTransport,
     clock,
     random,
     clusterId: cluster,
-    bootstrap: { geometry, lease, raiseBy },
+    bootstrap: { geometry, lease, raiseBy, writeTimeoutMs, keySlots: keySlots === 0 ? undefined : drawKeySlots(keySlots, random) },
+    keySlotsInFile: config.keySlots,
     build: { version: programVersion(), pid: process.pid },
     makeArbiter: (node) =>
       arbiterRole(node, {
@@ -121,7 +125,11 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
     observe: observeAll(...observers),
     onFatal,
     onRemoved: () =>
-      fail(new RefusedError(`${config.name} was removed from its cluster: its data directory is no longer valid, so do not start it again`)),
+      fail(
+        new RefusedError(
+          `${config.name} was removed from its cluster: its data directory is no longer valid, so do not start it again; to use this machine again, empty its dataDir and write its file with 'seqctl member config ${config.name} --from FILE --out NEW'`,
+        ),
+      ),
   });
   telemetry?.watch(server);
   disk = new DiskMonitor({ alarms, clock, folder: config.dataDir });

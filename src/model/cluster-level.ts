@@ -7,8 +7,12 @@ import { SeqError } from '../base/errors.js';
  *
  * - 0: the formats of release 0.1.0, whose nodes do not report a cluster level.
  * - 1: the cluster level itself is part of the state.
+ * - 2: key slots and the write timeout are part of the state.
  */
-export const NEWEST_LEVEL = 1;
+export const NEWEST_LEVEL = 2;
+
+/** The cluster level that key slots and a committed write timeout require. */
+export const KEYS_LEVEL = 2;
 
 /** The data is intact but requires a newer release. This must never be treated as corruption. */
 export class UnknownLevelError extends SeqError {

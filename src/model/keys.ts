@@ -1,4 +1,5 @@
 import { SeqError, show } from '../base/errors.js';
+import type { Random } from '../base/random.js';
 import { type Geometry, sectionCountOf, uidCountOf, UIDS_PER_SECTION_MAX } from './geometry.js';
 import type { SectionId, Slot } from './ids.js';
 
@@ -7,6 +8,8 @@ export const KEY_BYTES_MAX = 512;
 export const KEY_SECRET_BYTES = 16;
 export const KEY_SLOTS_MAX = 2 ** 31;
 export const DEFAULT_KEY_SLOT_COUNT = 2 ** 26;
+/** The highest number above which new slots may start. It leaves half of all numbers. */
+export const KEY_BUMP_MAX = 2n ** 62n;
 /** The maximum key sections of a set. They do not count towards SECTIONS_MAX. */
 export const KEY_SECTIONS_MAX = 4_096;
 /** New slots are divided into this many sections, so that many AllocSvrs can share them evenly. */
@@ -32,6 +35,11 @@ export interface KeySlots {
 export interface SectionLayout {
   readonly geometry: Geometry;
   readonly keySlots?: KeySlots | undefined;
+}
+
+/** Creates slots with a new secret. Throws like makeKeySlots(). */
+export function drawKeySlots(slotCount: number, random: Random): KeySlots {
+  return makeKeySlots(slotCount, Buffer.from(random.id128(), 'hex'));
 }
 
 /** Divides `slotCount` slots into at most 256 sections. Throws INVALID_ARGUMENT if an argument is out of range. */

@@ -1,8 +1,11 @@
 import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
+import { optional, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
+import { KEYS_LEVEL } from '../model/cluster-level.js';
 import { type Geometry, isSameGeometry, showGeometry } from '../model/geometry.js';
+import type { KeySlots } from '../model/keys.js';
 import { checkElection, leaseMsForValidation, type LeaseTerms } from '../model/lease.js';
+import { writeTimeoutMsOf } from '../model/stable.js';
 import type { ConfState } from '../raft/types.js';
 import type { StoreEvent } from './events.js';
 import type { Command, Member } from './state/command.js';
@@ -18,6 +21,10 @@ export interface Bootstrap {
   readonly geometry: Geometry;
   readonly lease: LeaseTerms;
   readonly raiseBy: bigint;
+  /** `undefined` for a cluster without keys. A cluster that already exists never takes these slots. */
+  readonly keySlots?: KeySlots | undefined;
+  /** `undefined` for the default. */
+  readonly writeTimeoutMs?: number | undefined;
 }
 
 export interface BootstrapperOptions {
@@ -26,6 +33,8 @@ export interface BootstrapperOptions {
   readonly bootstrap: Bootstrap;
   /** The lease terms that the config file sets explicitly. Defaults to `bootstrap.lease`. */
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
+  /** The number of key slots, if the config file sets it. */
+  readonly keySlotsInFile?: number | undefined;
   /** The longest election timeout configured, in ms. */
   readonly electionMaxMs: number;
   readonly clock: Clock;
@@ -102,11 +111,14 @@ export class Bootstrapper {
     }
     const generation = Math.floor(clock.now().wallMs / 1000);
     const level = Math.min(...members.map(({ id }) => this.#options.knownLevelOf(id)));
-    return { type: 'init', clusterId: identity.clusterId, generation, ...bootstrap, members, level };
+    const { keySlots, writeTimeoutMs, ...settings } = bootstrap;
+    // An older member would skip these fields, and its state would differ.
+    const added = level < KEYS_LEVEL ? {} : { ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) };
+    return { type: 'init', clusterId: identity.clusterId, generation, ...settings, ...added, members, level };
   }
 
   #check(): void {
-    const { bootstrap, identity, electionMaxMs, leaseInFile = bootstrap.lease } = this.#options;
+    const { bootstrap, identity, electionMaxMs, keySlotsInFile, leaseInFile = bootstrap.lease } = this.#options;
     const state = this.#options.state();
     const { cluster } = state;
     if (cluster === undefined) return;
@@ -124,6 +136,9 @@ export class Bootstrapper {
     checkElection({ leaseMs: leaseMsForValidation(cluster.lease.leaseMs), electionMaxMs });
     this.#reportIgnored('lease', showLease(cluster.lease), showLease({ ...cluster.lease, ...leaseInFile }));
     this.#reportIgnored('raiseBy', cluster.raiseBy.toString(), bootstrap.raiseBy.toString());
+    if (bootstrap.writeTimeoutMs !== undefined)
+      this.#reportIgnored('writeTimeout', `${writeTimeoutMsOf(cluster)}ms`, `${bootstrap.writeTimeoutMs}ms`);
+    if (keySlotsInFile !== undefined) this.#reportIgnored('keySlots', String(cluster.keySlots?.slotCount ?? 0), String(keySlotsInFile));
     // The configured members serve only for initial discovery.
     this.#reportIgnored('members', showIds(state.members), showIds(this.#options.members));
   }

@@ -67,6 +67,8 @@ export interface StoreNodeOptions {
   readonly bootstrap: Bootstrap;
   /** The lease terms that the config file sets explicitly. */
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
+  /** The number of key slots, if the config file sets it. */
+  readonly keySlotsInFile?: number | undefined;
   readonly heartbeatMs: number;
   /** Shortest election timeout, in ms; the longest is twice as long. */
   readonly electionMinMs: number;
@@ -139,6 +141,7 @@ export class StoreNode {
       members: options.members,
       bootstrap: options.bootstrap,
       leaseInFile: options.leaseInFile,
+      keySlotsInFile: options.keySlotsInFile,
       electionMaxMs: options.electionMinMs * 2,
       clock,
       state: () => this.state,
@@ -192,6 +195,11 @@ export class StoreNode {
   copyState(): StateCopy {
     const { index, data } = this.#driver.snapshot();
     return { index, term: this.raft.term, data, stateHash: this.stateHash, growth: this.#growth.peak };
+  }
+
+  /** The source of the key hash's secret. */
+  get random(): Random {
+    return this.#options.random;
   }
 
   /** The Raft core, for status and tools. Callers must not modify it. */

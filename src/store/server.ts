@@ -52,6 +52,8 @@ export interface StoreServerOptions {
   readonly bootstrap: Bootstrap;
   /** The lease terms that the config file sets explicitly. */
   readonly leaseInFile?: Partial<LeaseTerms> | undefined;
+  /** The number of key slots, if the config file sets it. */
+  readonly keySlotsInFile?: number | undefined;
   readonly heartbeatMs: number;
   readonly electionMinMs: number;
   readonly keepLogEntries: number;
@@ -60,6 +62,8 @@ export interface StoreServerOptions {
   readonly alarms?: ActiveAlarms;
   /** Disk usage for the status. Unknown by default. */
   readonly diskUse?: () => DiskUse | undefined;
+  /** The admin port's part of the status. */
+  readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
   /** Creates the arbiter, which is active while this node is the leader. */
   readonly makeArbiter: (node: StoreNode) => { readonly authority: Authority; readonly placement: PlacementPort };
   readonly clock: Clock;
@@ -143,7 +147,7 @@ export class StoreServer {
       ownName: () => ({ clusterId: identity.clusterId, formerClusterIds: node.state.lineage, node: options.name }),
     });
     const { alarms = new ActiveAlarms() } = options;
-    const status = storeStatus({ ...options, alarms, node, authority });
+    const status = storeStatus({ ...options, alarms, node, authority, placement, routes });
     const services = [
       storeService({ node, authority, watchers, handlers, clock }),
       storeRouteService(node, handlers),

@@ -99,7 +99,9 @@ export async function storeRecover(args: StoreRecoverArgs, streams: Streams, rec
   await requireOthersStopped(config);
   const report = await (recover ?? recoverFromDisk)({ dataDir, config, bump, clock: systemClock, random: systemRandom });
   print(streams.output, args.output, { kind: 'StoreRecovery', body: report, table: tableOf(report) });
-  streams.output.talk(`start this store now; give every other store an empty dataDir and 'join: true', and add it with 'seqctl member add'`);
+  streams.output.talk(
+    `start this store now; for every other store, 'seqctl member config NAME --from OLD.yaml --out NEW.yaml' writes its file (join: true); start it with an empty dataDir and run 'seqctl member add'`,
+  );
   return EXIT.ok;
 }
 

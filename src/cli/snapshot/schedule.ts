@@ -38,7 +38,11 @@ export interface ScheduleArgs extends ConnectionArgs {
  * existing backups are kept. The error is thrown instead with `isOnce`, or if there is no good backup yet, which
  * suggests a setup mistake. The exit code is 4 if there is no recent good backup at shutdown.
  */
-export async function snapshotSchedule(args: ScheduleArgs, voices: Streams): Promise<number> {
+export async function snapshotSchedule(
+  args: ScheduleArgs,
+  voices: Streams,
+  { clock = systemClock, takeBackup = backUp, listen = listenForShutdown } = {},
+): Promise<number> {
   checkArgs(args);
   const folder = requireFolder(args.folder);
   let hasGood = (await newestGood(folder)) !== undefined;
@@ -46,14 +50,14 @@ export async function snapshotSchedule(args: ScheduleArgs, voices: Streams): Pro
   // Write the metrics first, so that an unwritable path fails at startup.
   await writeMetrics(args.metricsFile, folder, failureCount);
   const stop = new AbortController();
-  const signals = listenForShutdown({ clock: systemClock, onSecondSignal: () => process.exit(EXIT.interrupted) });
+  const signals = listen({ clock, onSecondSignal: () => process.exit(EXIT.interrupted) });
   void signals.requested.then((reason) => stop.abort(reason));
   try {
     let dueMs = args.isOnce ? 0 : await untilDueMs(folder, args.everyMs);
     for (;;) {
-      await sleep(systemClock, dueMs, stop.signal);
+      await sleep(clock, dueMs, stop.signal);
       if (stop.signal.aborted) return await finalExitCode(folder, args, voices.output);
-      const failure = await failureOf(() => backUp(folder, args, voices));
+      const failure = await failureOf(() => takeBackup(folder, args, voices));
       hasGood ||= failure === undefined;
       if (failure !== undefined) failureCount += 1;
       const metricsError = await failureOf(() => writeMetrics(args.metricsFile, folder, failureCount));

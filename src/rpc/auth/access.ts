@@ -40,6 +40,7 @@ const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 /** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
 export const ACCESS: ReadonlyMap<string, Rule> = new Map([
   ...rows('seqsvr.v1.SeqService', NUMBERS, ['Next', 'NextMany', 'Current', 'Advance', 'Exchange']),
+  ...rows('seqsvr.v1.SeqService', NUMBERS, ['NextKey', 'NextManyKeys', 'CurrentKey', 'AdvanceKey', 'Reserve', 'Settle', 'Stable', 'Watch']),
   ...rows('seqsvr.v1.RouteService', ROUTES, ['GetRoute']),
   ...rows('seqsvr.v1.StoreService', ALLOCS_ONLY, [
     'Register',
@@ -80,6 +81,9 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'DrainAlloc',
     'RemoveAlloc',
     'SetSets',
+    'EnableKeys',
+    'RetireKeys',
+    'RaiseWriteTimeout',
   ]),
   ...rows('grpc.health.v1.Health', ANYONE, ['Check', 'Watch']),
 ]);

@@ -81,6 +81,19 @@ export function keySlotsFromWire(wire: common.KeySlots | undefined): KeySlots {
   return wire.isRetired ? { ...slots, isRetired: true } : slots;
 }
 
+export function writeTimeoutFromWire(writeTimeoutMs: number): number {
+  checkWriteTimeout(writeTimeoutMs);
+  return writeTimeoutMs;
+}
+
+/** Parses the settings that cluster level 2 added to the first command and to the cluster's record. */
+export function level2FromWire({ keySlots, writeTimeoutMs }: Pick<log.ClusterRecord, 'keySlots' | 'writeTimeoutMs'>) {
+  return {
+    ...optional('keySlots', keySlots && keySlotsFromWire(keySlots)),
+    ...optional('writeTimeoutMs', writeTimeoutMs === undefined ? undefined : writeTimeoutFromWire(writeTimeoutMs)),
+  };
+}
+
 export function leaseTermsFromWire(terms: store.LeaseTerms | undefined): LeaseTerms {
   if (terms === undefined) throw protocolError('the lease terms are missing');
   const { leaseMs, driftPpm, marginMs } = terms;

@@ -5,6 +5,7 @@ import { isWildcard, splitAddress } from '../../model/address.js';
 import type { ActiveAlarms } from '../../model/alarms.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Incarnation, parseName } from '../../model/ids.js';
+import { keySectionCountOf } from '../../model/keys.js';
 import { alarmsToWire, disarm, leaseTermsToWire, versionToWire } from '../../rpc/codec/model.js';
 import {
   type AddMemberRequest,
@@ -19,6 +20,7 @@ import {
   type HoldLevelResponse,
   type ListMembersRequest,
   type ListMembersResponse,
+  type Pause,
   type PromoteMemberRequest,
   type PromoteMemberResponse,
   type RaiseLevelRequest,
@@ -37,13 +39,15 @@ import {
   type UpdateMemberResponse,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
-import type { LeaseAuthority } from '../arbiter-port.js';
+import type { LeaseAuthority, PlacementPort } from '../arbiter-port.js';
 import { HOLD_REASON_MAX, type LevelKeeper } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
 import type { MembershipAdmin, MemberView } from '../membership.js';
+import { isRecovered } from '../snapshot/restart-state.js';
 import { type CopiedNode, SnapshotSource } from '../snapshot/source.js';
 import type { StoreState } from '../state/state.js';
 import type { Identity } from '../storage/data-dir.js';
+import type { RouteHistory } from './route-history.js';
 
 /** The longest wait for a change, whatever the caller's deadline. The call then fails with an indefinite TIMEOUT. */
 const WAIT_MAX_MS = 30_000;
@@ -239,6 +243,10 @@ export interface StatusParts {
   readonly alarms: ActiveAlarms;
   /** Returns `undefined` while the usage is unknown. */
   readonly diskUse?: (() => DiskUse | undefined) | undefined;
+  /** The admin port's part of the status. */
+  readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
+  readonly placement?: Pick<PlacementPort, 'blockedBy'>;
+  readonly routes?: Pick<RouteHistory, 'unownedSinceMs'>;
 }
 
 /** The size of a StoreSvr's data and the free space on its disk. */
@@ -262,9 +270,10 @@ export function storeStatus(parts: StatusParts): () => GetStatusResponse {
     version: parts.build.version,
     pid: parts.build.pid,
     uptimeMs: BigInt(Math.round(parts.clock.nowMs() - startedMs)),
-    role: { $case: 'store', value: statusOf(parts) },
+    role: { $case: 'store', value: { ...statusOf(parts), ...conditionsOf(parts) } },
     alarms: alarmsToWire(parts.alarms.alarms),
     knownLevel: NEWEST_LEVEL,
+    ...parts.adminStatus?.(),
   });
 }
 
@@ -309,7 +318,8 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     geometry: state.cluster?.geometry,
     lease: state.cluster && leaseTermsToWire(state.cluster.lease, state.cluster.waitMs),
     sectionCount: state.sections.length,
-    unassignedCount: state.sections.length - state.allocs.reduce((sum, { incarnation }) => sum + (owned.get(incarnation) ?? 0), 0),
+    ...optional('keySectionCount', state.cluster?.keySlots && keySectionCountOf(state.cluster.keySlots)),
+    unassignedCount: state.unownedCount,
     allocs: state.allocs.map(({ id, address, zone, incarnation, state: standing }): AllocMember => {
       const heardMsAgo = authority.heardMsAgo(incarnation);
       const sectionCount = owned.get(incarnation) ?? 0;
@@ -331,6 +341,30 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
     dataBytes: BigInt(use?.dataBytes ?? 0),
     diskFreeBytes: BigInt(use?.freeBytes ?? 0),
   };
+}
+
+/** The conditions that need an operator's attention. Each is absent unless it applies. */
+function conditionsOf({ node: { state, raft }, placement, routes }: StatusParts) {
+  // A follower records only some of the tables.
+  const sinceMs = raft.role === 'leader' ? routes?.unownedSinceMs : undefined;
+  return {
+    ...optional('unassignedSinceUnixMs', sinceMs === undefined ? undefined : BigInt(Math.floor(sinceMs))),
+    ...optional('pause', pauseOf(state)),
+    ...optional('heldBackBy', placement?.blockedBy),
+    ...(isRecovered(state) ? { isRecovered: true } : {}),
+  };
+}
+
+/**
+ * Finds the current pause in the audit trail, which keeps only the reason of a policy change. seqctl names a pause or a
+ * resume in that reason. For any other tool, the last policy change is the best guess.
+ */
+export function pauseOf(state: StoreState): Pause | undefined {
+  if (state.cluster?.policy.isPaused !== true) return undefined;
+  const changes = state.audit.filter(({ kind }) => kind === 'setPolicy');
+  const sinceResume = changes.slice(changes.findLastIndex(({ reason }) => reason.startsWith('operator: resume')) + 1);
+  const entry = sinceResume.find(({ reason }) => reason.startsWith('operator: pause')) ?? sinceResume.at(-1);
+  return { reason: entry?.reason ?? '', sinceUnixMs: BigInt(Math.floor(entry?.atMs ?? 0)) };
 }
 
 /** The number of sections that each incarnation owns. */

@@ -1,7 +1,11 @@
 import type { Clock } from '../../base/clock.js';
-import { SeqError, show } from '../../base/errors.js';
+import { optional, SeqError, show } from '../../base/errors.js';
+import { KEYS_LEVEL } from '../../model/cluster-level.js';
+import { sectionCountOf } from '../../model/geometry.js';
 import { parseAllocId, toSectionId } from '../../model/ids.js';
+import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots, KEY_BUMP_MAX, servedKeySlotsOf } from '../../model/keys.js';
 import { checkElection, checkLeaseTerms } from '../../model/lease.js';
+import { checkWriteTimeout } from '../../model/stable.js';
 import { collectRanges } from '../../model/window.js';
 import {
   leaseTermsToWire,
@@ -17,6 +21,7 @@ import * as wire from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import type { LeaseAuthority, PlacementPort, PlannedMove } from '../arbiter-port.js';
 import type { StoreNode } from '../node.js';
+import { mayHaveLostEntries } from '../snapshot/restart-state.js';
 import type { AuditInfo, Command } from '../state/command.js';
 import { refusalError, type Result } from '../state/result.js';
 import type { Cluster, Section } from '../state/state.js';
@@ -26,6 +31,9 @@ import { changesOf, type RouteHistory, stepsOf } from './route-history.js';
 const HISTORY_DEFAULT = 50;
 const HISTORY_MAX = 500;
 const REASON_MAX = 200;
+const BUMP_NEEDED =
+  'this cluster was restored or recovered, or its history no longer rules that out, so keys may have had numbers that it does not know of: ' +
+  "run 'seqctl keys enable --bump N' with N above every number that any key may have had (1 if keys were never enabled)";
 
 export interface PlacementParts {
   readonly node: StoreNode;
@@ -62,6 +70,11 @@ export function placementService(parts: PlacementParts): Service {
       removeAlloc: handlers.unary<wire.RemoveAllocRequest, wire.RemoveAllocResponse>((request) => service.remove(request)),
       getSets: handlers.unary<wire.GetSetsRequest, wire.GetSetsResponse>(() => service.sets()),
       setSets: handlers.unary<wire.SetSetsRequest, wire.SetSetsResponse>((request) => service.setSets(request)),
+      enableKeys: handlers.unary<wire.EnableKeysRequest, wire.EnableKeysResponse>((request) => service.enableKeys(request)),
+      retireKeys: handlers.unary<wire.RetireKeysRequest, wire.RetireKeysResponse>((request) => service.retireKeys(request)),
+      raiseWriteTimeout: handlers.unary<wire.RaiseWriteTimeoutRequest, wire.RaiseWriteTimeoutResponse>((request) =>
+        service.raiseWriteTimeout(request),
+      ),
     },
   };
 }
@@ -76,7 +89,7 @@ class PlacementHandlers {
   async arbiter(): Promise<wire.GetArbiterResponse> {
     const { node, placement, authority } = this.#parts;
     await node.confirmLeadership();
-    const { lease, waitMs, policy } = this.#cluster;
+    const { lease, waitMs, policy, writeTimeoutMs } = this.#cluster;
     const { sections, allocs } = node.state;
     const owned = ownedCounts(node);
     return {
@@ -84,7 +97,8 @@ class PlacementHandlers {
       policy: policyToWire(policy),
       lease: leaseTermsToWire(lease, waitMs),
       heldBackBy: placement.blockedBy ?? '',
-      unassignedCount: sections.filter(({ owner }) => owner === undefined).length,
+      writeTimeoutMs,
+      unassignedCount: node.state.unownedCount,
       movingCount: sections.filter(({ next }) => next !== undefined).length,
       plan: placement.plan().map((move) => this.#moveToWire(move)),
       allocs: allocs.map(({ id, address, zone, state, incarnation }) => ({
@@ -133,21 +147,18 @@ class PlacementHandlers {
   async sections({ allocId }: wire.ListSectionsRequest): Promise<wire.ListSectionsResponse> {
     await this.#parts.node.confirmLeadership();
     const { state } = this.#parts.node;
-    const { version, geometry } = this.#cluster;
+    const { version, geometry, keySlots } = this.#cluster;
     if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
-    const { sections } = state;
-    const ranges = collectRanges({
-      count: sections.length,
-      isAlike: (one, other) => isAlike(sections[one], sections[other]),
-      make: (first, count) => ({ first, count, section: sections[first] }),
-    });
-    return {
-      version: versionToWire(version),
-      geometry,
-      sections: ranges.flatMap(({ first, count, section }) =>
-        section === undefined || (allocId !== '' && section.owner?.allocId !== allocId) ? [] : [viewOf(section, first, count)],
-      ),
+    // Key sections are listed apart, because the seqctl of release 0.1.0 would show them as uids.
+    const firstKeySection = sectionCountOf(geometry);
+    const keys = keySlots && {
+      sections: viewsOf(state.sections.slice(firstKeySection), { firstSection: firstKeySection, allocId }),
+      slotCount: keySlots.slotCount,
+      slotsPerSection: keySlots.slotsPerSection,
+      isRetired: keySlots.isRetired === true,
     };
+    const sections = viewsOf(state.sections.slice(0, firstKeySection), { firstSection: 0, allocId });
+    return { version: versionToWire(version), geometry, sections, ...optional('keys', keys) };
   }
 
   async move({ firstSection, sectionCount, toAllocId, isDryRun, reason }: wire.MoveSectionsRequest): Promise<wire.MoveSectionsResponse> {
@@ -229,6 +240,37 @@ class PlacementHandlers {
     return { sets: setMapToWire(this.#cluster.sets) };
   }
 
+  /** The level is checked BEFORE proposing, because an older member halts at a command that it does not know. */
+  async enableKeys({ slotCount, bump, reason }: wire.EnableKeysRequest): Promise<wire.EnableKeysResponse> {
+    const { node } = this.#parts;
+    const keySlots = drawKeySlots(slotCount === 0 ? DEFAULT_KEY_SLOT_COUNT : slotCount, node.random);
+    if (bump > KEY_BUMP_MAX) throw invalid(`a bump must be at most ${KEY_BUMP_MAX}, got ${bump}`);
+    await node.confirmLeadership();
+    const cluster = this.#cluster;
+    node.level.requireLevel(KEYS_LEVEL, 'enabling keys');
+    const served = servedKeySlotsOf(cluster);
+    if (served !== undefined && bump === 0n && (slotCount === 0 || slotCount === served.slotCount)) return { isNew: false };
+    if (cluster.keySlots === undefined && bump === 0n && mayHaveLostEntries(node.state)) throw invalid(BUMP_NEEDED);
+    await this.#propose({ type: 'enableKeys', keySlots, bump, ...this.#auditInfo(reason) });
+    return { isNew: true };
+  }
+
+  async retireKeys({ reason }: wire.RetireKeysRequest): Promise<wire.RetireKeysResponse> {
+    await this.#parts.node.confirmLeadership();
+    // A set without slots may have members that do not know the command.
+    if (this.#cluster.keySlots !== undefined) await this.#propose({ type: 'retireKeys', ...this.#auditInfo(reason) });
+    return {};
+  }
+
+  async raiseWriteTimeout({ writeTimeoutMs, reason }: wire.RaiseWriteTimeoutRequest): Promise<wire.RaiseWriteTimeoutResponse> {
+    const { node } = this.#parts;
+    node.requireLeading();
+    checkWriteTimeout(writeTimeoutMs);
+    node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');
+    await this.#propose({ type: 'raiseWriteTimeout', writeTimeoutMs, ...this.#auditInfo(reason) });
+    return {};
+  }
+
   get #cluster(): Cluster {
     const { node } = this.#parts;
     node.requireLeading();
@@ -254,6 +296,21 @@ class PlacementHandlers {
     if (result.type === 'refused') throw refusalError(result);
     return result;
   }
+}
+
+/** Merges sections, numbered from `firstSection`, into ranges. Unless `allocId` is '', it selects one owner's. */
+function viewsOf(
+  sections: readonly Section[],
+  { firstSection, allocId }: { readonly firstSection: number; readonly allocId: string },
+): wire.SectionView[] {
+  const ranges = collectRanges({
+    count: sections.length,
+    isAlike: (one, other) => isAlike(sections[one], sections[other]),
+    make: (first, count) => ({ first, count, section: sections[first] }),
+  });
+  return ranges.flatMap(({ first, count, section }) =>
+    section === undefined || (allocId !== '' && section.owner?.allocId !== allocId) ? [] : [viewOf(section, firstSection + first, count)],
+  );
 }
 
 function isAlike(one: Section | undefined, other: Section | undefined): boolean {

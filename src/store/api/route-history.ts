@@ -1,7 +1,7 @@
 import { SeqError } from '../../base/errors.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { forEachChange } from '../../model/routing-delta.js';
-import type { RoutingTable } from '../../model/routing.js';
+import { type RoutingTable, unownedCountOf } from '../../model/routing.js';
 import { isNewer, isSame, showVersion, type Version } from '../../model/version.js';
 import { appendRange } from '../../model/window.js';
 import { versionFromWire, versionToWire } from '../../rpc/codec/model.js';
@@ -44,12 +44,14 @@ export class RouteHistory {
   /** The version before the first step. */
   #base: Version | undefined;
   #newest: RoutingTable | undefined;
+  #unownedSinceMs: number | undefined;
 
   /** Ignores a table that is not newer than the last. A new generation restarts the history. */
   note(table: RoutingTable, atMs: number): void {
     const before = this.#newest;
     if (before !== undefined && !isNewer(table.version, before.version)) return;
     this.#newest = table;
+    this.#unownedSinceMs = unownedCountOf(table) === 0 ? undefined : (this.#unownedSinceMs ?? atMs);
     if (before === undefined || before.version.generation !== table.version.generation) {
       this.#base = table.version;
       this.#steps = [];
@@ -59,6 +61,11 @@ export class RouteHistory {
     this.#steps.push(stepBetween(before, table, atMs));
     this.#changeCount += this.#steps.at(-1)?.changes.length ?? 0;
     while (this.#steps.length > STEPS_MAX || (this.#changeCount > CHANGES_MAX && this.#steps.length > 1)) this.#forgetOldest();
+  }
+
+  /** Since when every table has had sections without an owner, as Unix time. `undefined` if the newest has none. */
+  get unownedSinceMs(): number | undefined {
+    return this.#unownedSinceMs;
   }
 
   /** Oldest first. */

@@ -4,7 +4,7 @@ import { basename, dirname, join } from 'node:path';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { requireKnownLevel } from '../../model/cluster-level.js';
-import { sectionCountOf } from '../../model/geometry.js';
+import { totalSectionCountOf } from '../../model/keys.js';
 import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import { Replica } from '../state/replica.js';
 import type { StoreState } from '../state/state.js';
@@ -92,8 +92,8 @@ export function stateOf({ header, data }: SnapshotFile, path: string): Replica {
   if (generation !== header.version.generation || value !== header.version.value)
     throw invalid(`it has routing version ${generation}.${value}, its header says ${header.version.generation}.${header.version.value}`);
   if (replica.hash !== header.stateHash) throw invalid(`its state hash is ${replica.hash}, its header says ${header.stateHash}`);
-  if (sections.length !== sectionCountOf(cluster.geometry))
-    throw invalid(`it has ${sections.length} sections, its geometry ${sectionCountOf(cluster.geometry)}`);
+  if (sections.length !== totalSectionCountOf(cluster))
+    throw invalid(`it has ${sections.length} sections, its geometry ${totalSectionCountOf(cluster)}`);
   checkOwners(replica.state, invalid);
   // A restore would silently lose any field that this version does not know.
   if (!Buffer.from(replica.snapshot()).equals(data)) throw invalid('it changes when encoded again, so another version of the program wrote it');

@@ -26,8 +26,7 @@ export class GrowthMeter {
   /** Takes a sample if one is due, and is cheap otherwise. Sections are immutable, so a shallow copy is enough. */
   sample(sections: readonly SectionSample[], nowMs: number): void {
     const tookMs = nowMs - this.#beforeMs;
-    // The length changes only when the cluster is bootstrapped.
-    if (this.#startedMs !== undefined && sections.length === this.#before.length) {
+    if (this.#startedMs !== undefined) {
       if (tookMs < SAMPLE_EVERY_MS) return;
       // Round up, because underestimating the rate is unsafe.
       this.#peakPerSecond = Math.max(this.#peakPerSecond, Math.ceil((this.#largestGrowth(sections) * 1000) / tookMs));
@@ -46,7 +45,7 @@ export class GrowthMeter {
     let most = 0n;
     for (const [at, section] of sections.entries()) {
       const before = this.#before[at];
-      // A release may lower maxSeq.
+      // New key sections have no earlier sample, and a release may lower maxSeq.
       if (before === undefined || before === section || section.maxSeq <= before.maxSeq) continue;
       const grown = section.maxSeq - before.maxSeq;
       if (grown > most) most = grown;

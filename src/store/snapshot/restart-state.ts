@@ -3,7 +3,8 @@ import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Incarnation, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
-import type { Cluster, Section, StoreState } from '../state/state.js';
+import { AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
+import { isJoiningMember } from '../storage/data-dir.js';
 import type { Growth } from './growth.js';
 
 /** A larger bump would only waste the 2^63 available numbers. */
@@ -93,6 +94,26 @@ export function restoreState(state: StoreState, { clusterId, members, isRehearsa
   const sets = cluster.sets.sets.map((set) => (set.clusterId === cluster.clusterId ? { ...set, clusterId } : set));
   state.setCluster({ ...cluster, clusterId, sets: { ...cluster.sets, sets }, version: { generation: options.generation, value: 1 } });
   return liftedCount;
+}
+
+/**
+ * Whether a restore or a forced recovery may have dropped entries from this state's history. Neither may add a record at
+ * cluster level 0, so this reads their traces. Where the audit trail cannot rule them out, it errs towards true.
+ */
+export function mayHaveLostEntries(state: StoreState): boolean {
+  const { audit, cluster, version, lineage, removed, members } = state;
+  if (lineage.length > 0 || audit.some((entry) => entry.kind === 'restore' || entry.version.generation !== version.generation)) return true;
+  // A recovery before the first decision leaves no trace in the audit trail, but it replaces every initial member.
+  const isReplaced = removed.length > 0 && members.every(({ id }) => isJoiningMember({ nodeId: id }));
+  const isInDoubt = isReplaced || (cluster?.auditCount ?? 0) > AUDIT_MAX;
+  // Both lift every section, and a base never decreases.
+  return isInDoubt && state.uniformRanges().every(({ value }) => value.base > 0n);
+}
+
+/** Whether the audit trail shows that the current generation began with a forced recovery. */
+export function isRecovered({ audit, version }: StoreState): boolean {
+  const current = audit.filter((entry) => entry.version.generation === version.generation);
+  return current.length < audit.length && current[0]?.kind !== 'restore';
 }
 
 /** Returns a generation above the old one. Using the time also puts it above earlier restores of the same state. */

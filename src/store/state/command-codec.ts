@@ -8,8 +8,11 @@ import {
   digestToWire,
   epochFromWire,
   geometryFromWire,
+  keySlotsFromWire,
+  keySlotsToWire,
   leaseTermsFromWire,
   leaseTermsToWire,
+  level2FromWire,
   numberFromWire,
   policyFromWire,
   policyToWire,
@@ -18,6 +21,7 @@ import {
   setMapToWire,
   versionFromWire,
   versionToWire,
+  writeTimeoutFromWire,
 } from '../../rpc/codec/model.js';
 import { Command as CommandMessage } from '../../rpc/gen/seqsvr/v1/log.js';
 import type { ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.js';
@@ -53,6 +57,8 @@ function toWire(command: Command): Wire {
           raiseBy,
           members: members.map((member) => ({ ...member })),
           level,
+          keySlots: command.keySlots && keySlotsToWire(command.keySlots),
+          writeTimeoutMs: command.writeTimeoutMs,
         },
       };
     }
@@ -99,6 +105,12 @@ function toWire(command: Command): Wire {
       return { $case: 'settleWait', value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) } };
     case 'raiseLevel':
       return { $case: 'raiseLevel', value: { level: command.level, ...auditInfoToWire(command) } };
+    case 'enableKeys':
+      return { $case: 'enableKeys', value: { keySlots: keySlotsToWire(command.keySlots), bump: command.bump, ...auditInfoToWire(command) } };
+    case 'retireKeys':
+      return { $case: 'retireKeys', value: auditInfoToWire(command) };
+    case 'raiseWriteTimeout':
+      return { $case: 'raiseWriteTimeout', value: { writeTimeoutMs: command.writeTimeoutMs, ...auditInfoToWire(command) } };
     case 'setSets': {
       const { basedOn, sets, isCopy } = command;
       return { $case: 'setSets', value: { basedOn: BigInt(basedOn), sets: setMapToWire(sets), isCopy, ...auditInfoToWire(command) } };
@@ -123,6 +135,7 @@ function fromWire(wire: Wire): Command {
         raiseBy: raiseByFromWire(raiseBy),
         members: members.map(memberFromWire),
         level,
+        ...level2FromWire(wire.value),
       };
     }
     case 'member':
@@ -170,6 +183,17 @@ function fromWire(wire: Wire): Command {
     case 'raiseLevel':
       requireKnownLevel(wire.value.level, 'the log');
       return { type: 'raiseLevel', level: wire.value.level, ...auditInfoFromWire(wire.value) };
+    case 'enableKeys':
+      return {
+        type: 'enableKeys',
+        keySlots: keySlotsFromWire(wire.value.keySlots),
+        bump: seqFromWire(wire.value.bump),
+        ...auditInfoFromWire(wire.value),
+      };
+    case 'retireKeys':
+      return { type: 'retireKeys', ...auditInfoFromWire(wire.value) };
+    case 'raiseWriteTimeout':
+      return { type: 'raiseWriteTimeout', writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs), ...auditInfoFromWire(wire.value) };
     case 'setSets': {
       const { basedOn, sets, isCopy } = wire.value;
       return {

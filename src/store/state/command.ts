@@ -1,5 +1,6 @@
 import type { Geometry } from '../../model/geometry.js';
 import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../model/ids.js';
+import type { KeySlots } from '../../model/keys.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
 import type { SetMap } from '../../model/sets.js';
@@ -72,6 +73,10 @@ export type Command =
       readonly members: readonly Member[];
       /** The initial cluster level, which all initial members support. */
       readonly level: number;
+      /** Requires cluster level 2. */
+      readonly keySlots?: KeySlots;
+      /** Requires cluster level 2. */
+      readonly writeTimeoutMs?: number;
     }
   | ({ readonly type: 'member' } & Member)
   | ({ readonly type: 'register'; readonly address: string; readonly zone: string } & Caller)
@@ -94,5 +99,10 @@ export type Command =
   | { readonly type: 'settleWait'; readonly arbiterTerm: number; readonly leaseNumber: number }
   /** Enables the formats of a cluster level from this entry on (model/cluster-level.ts). */
   | ({ readonly type: 'raiseLevel'; readonly level: number } & AuditInfo)
+  /** Appends the key sections, once. Every key starts above `bump`. */
+  | ({ readonly type: 'enableKeys'; readonly keySlots: KeySlots; readonly bump: bigint } & AuditInfo)
+  /** Stops this set from serving keys, permanently. */
+  | ({ readonly type: 'retireKeys' } & AuditInfo)
+  | ({ readonly type: 'raiseWriteTimeout'; readonly writeTimeoutMs: number } & AuditInfo)
   /** Changes the set map by compare-and-set in the home set. With `isCopy`, another set accepts any newer version. */
   | ({ readonly type: 'setSets'; readonly basedOn: number; readonly sets: SetMap; readonly isCopy: boolean } & AuditInfo);

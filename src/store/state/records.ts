@@ -10,8 +10,10 @@ import {
   digestToWire,
   epochFromWire,
   geometryFromWire,
+  keySlotsToWire,
   leaseTermsFromWire,
   leaseTermsToWire,
+  level2FromWire,
   numberFromWire,
   policyFromWire,
   policyToWire,
@@ -130,6 +132,8 @@ function encodeCluster({ cluster }: StoreState): Uint8Array {
     sets: sets.version === 0 ? undefined : setMapToWire(sets),
     auditCount: BigInt(auditCount),
     leaseNumber: BigInt(leaseNumber),
+    keySlots: cluster.keySlots && keySlotsToWire(cluster.keySlots),
+    writeTimeoutMs: cluster.writeTimeoutMs,
   }).finish();
 }
 
@@ -233,7 +237,7 @@ function load(state: StoreState, key: string, value: Uint8Array): void {
 }
 
 function loadCluster(state: StoreState, value: Uint8Array): void {
-  const { clusterId, geometry, lease, raiseBy, routingVersion, policy, sets, auditCount, leaseNumber } = ClusterRecord.decode(value);
+  const { clusterId, geometry, lease, raiseBy, routingVersion, policy, sets, auditCount, leaseNumber, ...added } = ClusterRecord.decode(value);
   if (routingVersion === undefined) throw new CorruptionError('the cluster record has no version');
   state.setCluster({
     clusterId,
@@ -246,6 +250,7 @@ function loadCluster(state: StoreState, value: Uint8Array): void {
     auditCount: numberFromWire(auditCount, 'audit count'),
     raiseBy,
     version: versionFromWire(routingVersion),
+    ...level2FromWire(added),
   });
 }
 

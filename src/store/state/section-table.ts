@@ -19,7 +19,7 @@ export interface Section {
   readonly isPinned: boolean;
 }
 
-const UNTOUCHED: Section = {
+export const UNTOUCHED: Section = {
   owner: undefined,
   epoch: toEpoch(0),
   base: NO_SEQ,
@@ -49,13 +49,24 @@ const WORD_BITS = 32;
 export class SectionTable {
   readonly #values: Section[] = [];
   /** Bit n is set if section n differs from section n - 1. */
-  readonly #boundaries: Int32Array;
+  #boundaries = new Int32Array(0);
 
   constructor(sectionCount: number) {
+    this.growTo(sectionCount);
+  }
+
+  /** Appends sections that never had an owner. */
+  growTo(sectionCount: number): void {
+    const known = this.#values.length;
+    assert(sectionCount >= known, 'a set never loses sections');
+    if (sectionCount === known) return;
     this.#values.length = sectionCount;
     // oxlint-disable-next-line unicorn/no-array-fill-with-reference-type -- Sections are immutable, and equal ones share one object.
-    this.#values.fill(UNTOUCHED);
-    this.#boundaries = new Int32Array(Math.ceil(sectionCount / WORD_BITS));
+    this.#values.fill(UNTOUCHED, known);
+    const boundaries = new Int32Array(Math.ceil(sectionCount / WORD_BITS));
+    boundaries.set(this.#boundaries);
+    this.#boundaries = boundaries;
+    this.#updateBoundary(known);
   }
 
   get values(): readonly Section[] {

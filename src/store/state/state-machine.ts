@@ -1,14 +1,17 @@
 import { assert, unreachable } from '../../base/assert.js';
-import { SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
+import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
+import { keySectionCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
 import { waitMsOf } from '../../model/lease.js';
 import { DEFAULT_POLICY } from '../../model/policy.js';
-import { checkSetChange, NO_SETS, parseSetMap } from '../../model/sets.js';
+import { checkSetChange, keySetOf, NO_SETS, parseSetMap } from '../../model/sets.js';
+import { writeTimeoutMsOf } from '../../model/stable.js';
 import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
-import type { Caller, Command, RaiseItem, ReleasedRange } from './command.js';
+import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
 import { bumpVersion, recordAudit, type RaiseOutcome, type Refusal, refuse, refuseSuperseded, type Result } from './result.js';
-import type { RangeBounds, Section } from './section-table.js';
+import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
 import type { Cluster, StoreState } from './state.js';
 
 export type { RaiseOutcome, Refusal, Result } from './result.js';
@@ -59,6 +62,12 @@ export function apply(state: StoreState, command: Command, entryTerm: number): R
       return applySettleWait(state, command, entryTerm);
     case 'raiseLevel':
       return applyRaiseLevel(state, command, entryTerm);
+    case 'enableKeys':
+      return applyEnableKeys(state, command, entryTerm);
+    case 'retireKeys':
+      return applyRetireKeys(state, command, entryTerm);
+    case 'raiseWriteTimeout':
+      return applyRaiseWriteTimeout(state, command, entryTerm);
     case 'setSets':
       return applySetSets(state, command, entryTerm);
     default:
@@ -81,6 +90,8 @@ function applyInit(state: StoreState, command: CommandOf<'init'>): Result {
     auditCount: 0,
     raiseBy,
     version: { generation, value: 1 },
+    ...optional('keySlots', command.keySlots),
+    ...optional('writeTimeoutMs', command.writeTimeoutMs),
   });
   for (const member of members) state.setMember({ ...member, wantsVote: false, replacesId: undefined, isLeaving: false });
   if (level > 0) state.setLevel(level);
@@ -260,6 +271,9 @@ function applySetLease(state: StoreState, command: CommandOf<'setLease'>, entryT
   const cluster = clusterOf(state);
   const { lease } = command;
   state.setCluster({ ...cluster, lease, leaseNumber: cluster.leaseNumber + 1, waitMs: Math.max(cluster.waitMs, waitMsOf(lease)) });
+  // Readers take the drift and the margin from the routing table.
+  // Older releases keep the version, and replicas must agree.
+  if (state.level >= KEYS_LEVEL && (lease.driftPpm !== cluster.lease.driftPpm || lease.marginMs !== cluster.lease.marginMs)) bumpVersion(state);
   recordAudit(state, { ...command, kind: 'setLease', term: entryTerm });
   return { type: 'done' };
 }
@@ -279,6 +293,53 @@ function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, en
   if (level <= state.level) return refuse('INVALID_ARGUMENT', `the cluster is at level ${state.level} already`);
   state.setLevel(level);
   recordAudit(state, { ...command, kind: 'raiseLevel', term: entryTerm });
+  return { type: 'done' };
+}
+
+/** Succeeds only once, because other slots or another secret would give every key a new counter. */
+function applyEnableKeys(state: StoreState, command: CommandOf<'enableKeys'>, entryTerm: number): Result {
+  const cluster = clusterOf(state);
+  const { keySlots, bump } = command;
+  if (state.level < KEYS_LEVEL) return refuse('INVALID_ARGUMENT', `key slots need cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
+  const keySet = keySetOf(cluster.sets);
+  if (keySet !== undefined && keySet.clusterId !== cluster.clusterId)
+    return refuse('INVALID_ARGUMENT', `only the home set serves keys: enable them in ${keySet.name}, at ${keySet.seeds.join(',')}`);
+  if (cluster.keySlots?.isRetired) return refuse('INVALID_ARGUMENT', "this set has left its keys to another set: complete 'seqctl set add'");
+  if (cluster.keySlots !== undefined)
+    return refuse('INVALID_ARGUMENT', `the cluster already has ${showKeySlots(cluster.keySlots)}, and they never change`);
+  const range = { firstSection: state.sections.length, sectionCount: keySectionCountOf(keySlots) };
+  state.setCluster({ ...cluster, keySlots });
+  // The bump counts as an epoch, because sections in epoch 0 are not stored.
+  if (bump > 0n) state.setSections(range, { ...UNTOUCHED, epoch: toEpoch(1), base: toSeq(bump), maxSeq: toSeq(bump) });
+  bumpVersion(state);
+  recordAudit(state, { ...command, kind: 'enableKeys', term: entryTerm, sectionCount: range.sectionCount });
+  return { type: 'done' };
+}
+
+/** The key sections remain, because a set never loses sections. The command is idempotent. */
+function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: number): Result {
+  const cluster = clusterOf(state);
+  if (keySetOf(cluster.sets)?.clusterId === cluster.clusterId) return refuse('INVALID_ARGUMENT', 'the home set keeps the keys of all sets');
+  const served = servedKeySlotsOf(cluster);
+  if (served === undefined) return { type: 'done' };
+  state.setCluster({ ...cluster, keySlots: { ...served, isRetired: true } });
+  bumpVersion(state);
+  recordAudit(state, { ...command, kind: 'retireKeys', term: entryTerm });
+  return { type: 'done' };
+}
+
+/** With a shorter timeout, readers would pass the numbers of writers that still rely on the longer one. */
+function applyRaiseWriteTimeout(state: StoreState, command: CommandOf<'raiseWriteTimeout'>, entryTerm: number): Result {
+  const cluster = clusterOf(state);
+  const { writeTimeoutMs } = command;
+  const committedMs = writeTimeoutMsOf(cluster);
+  if (state.level < KEYS_LEVEL) return refuse('INVALID_ARGUMENT', `a write timeout needs cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
+  if (writeTimeoutMs < committedMs)
+    return refuse('INVALID_ARGUMENT', `the write timeout can only be raised: it is ${committedMs}ms, got ${writeTimeoutMs}ms`);
+  if (writeTimeoutMs === committedMs) return { type: 'done' };
+  state.setCluster({ ...cluster, writeTimeoutMs });
+  bumpVersion(state);
+  recordAudit(state, { ...command, kind: 'raiseWriteTimeout', term: entryTerm });
   return { type: 'done' };
 }
 
@@ -304,7 +365,8 @@ function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTer
   state.setCluster({ ...cluster, sets });
   bumpVersion(state);
   recordAudit(state, { ...command, kind: 'setSets', term: entryTerm });
-  return { type: 'done' };
+  // The seqctl of release 0.1.0 adds a set without retiring its keys first.
+  return own.name === sets.home ? { type: 'done' } : applyRetireKeys(state, command, entryTerm);
 }
 
 /** A decision is valid only in its leader's term and on the version that it was based on (allocation rule 5). */

@@ -1,10 +1,11 @@
 import { assert } from '../../base/assert.js';
 import { optional } from '../../base/errors.js';
-import { type Geometry, sectionCountOf } from '../../model/geometry.js';
+import type { Geometry } from '../../model/geometry.js';
 import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../../model/ids.js';
-import type { LeaseTerms } from '../../model/lease.js';
+import { type KeySlots, totalSectionCountOf } from '../../model/keys.js';
+import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
-import type { RoutingTable, SectionRange, StoreEndpoint } from '../../model/routing.js';
+import { type RoutingTable, type SectionRange, type StoreEndpoint, unownedCountOf } from '../../model/routing.js';
 import type { SetMap } from '../../model/sets.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
@@ -32,6 +33,10 @@ export const LEVEL_KEY = 'level';
 export interface Cluster {
   readonly clusterId: string;
   readonly geometry: Geometry;
+  /** Absent until keys are enabled. */
+  readonly keySlots?: KeySlots;
+  /** Absent while the default applies (model/stable.ts). */
+  readonly writeTimeoutMs?: number;
   readonly lease: LeaseTerms;
   /** The number of times that the lease terms have changed. */
   readonly leaseNumber: number;
@@ -101,7 +106,7 @@ export class StoreState {
   readonly #allocs = new Map<AllocId, Alloc>();
   readonly #members = new Map<number, MemberEntry>();
   #removed: readonly RemovedMember[] = [];
-  #sections = new SectionTable(0);
+  readonly #sections = new SectionTable(0);
   readonly #audit = new Map<number, AuditEntry>();
   readonly #touched = new Set<string>();
   #table: RoutingTable | undefined;
@@ -195,7 +200,7 @@ export class StoreState {
   }
 
   setCluster(cluster: Cluster): void {
-    if (this.#cluster === undefined) this.#sections = new SectionTable(sectionCountOf(cluster.geometry));
+    this.#sections.growTo(totalSectionCountOf(cluster));
     this.#cluster = cluster;
     this.#table = undefined;
     this.#touched.add('cluster');
@@ -290,6 +295,11 @@ export class StoreState {
     return this.#table;
   }
 
+  /** The number of sections without an owner in the routing table. A superseded or gone owner counts as none. */
+  get unownedCount(): number {
+    return unownedCountOf(this.table() ?? { runs: [] });
+  }
+
   /** The windows that one incarnation may serve, in section order. */
   windowsOf({ allocId, incarnation }: Caller): readonly WindowRange[] {
     const isOwn = ({ owner }: Section): boolean => owner?.incarnation === incarnation && owner.allocId === allocId;
@@ -376,7 +386,7 @@ export class StoreState {
     };
   }
 
-  #makeTable({ clusterId, version, geometry }: Cluster): RoutingTable {
+  #makeTable({ clusterId, version, geometry, keySlots, writeTimeoutMs, lease }: Cluster): RoutingTable {
     const allocs = this.allocs.filter((alloc) => alloc.state !== 'gone');
     const indexOf = new Map(allocs.map(({ incarnation }, index) => [incarnation, index]));
     // A superseded or gone incarnation has no index. Its sections are not served until its lease has expired.
@@ -393,6 +403,10 @@ export class StoreState {
       runs: ranges,
       clusterId,
       ...(this.#lineage.length === 0 ? {} : { formerClusterIds: this.#lineage }),
+      ...optional('keySlots', keySlots),
+      ...optional('writeTimeoutMs', writeTimeoutMs),
+      ...(lease.driftPpm === DEFAULT_LEASE_TERMS.driftPpm ? {} : { driftPpm: lease.driftPpm }),
+      ...(lease.marginMs === DEFAULT_LEASE_TERMS.marginMs ? {} : { marginMs: lease.marginMs }),
     };
   }
 }

@@ -160,10 +160,14 @@ describe('command', () => {
     ],
     [
       'a bootstrap without a geometry',
-      { $case: 'init', value: { ...INIT, lease: LEASE_WIRE, members: [], generation: 1n, geometry: undefined } },
+      { $case: 'init', value: { ...INIT, lease: LEASE_WIRE, members: [], keySlots: undefined, generation: 1n, geometry: undefined } },
       'geometry',
     ],
-    ['a bootstrap without lease terms', { $case: 'init', value: { ...INIT, members: [], generation: 1n, lease: undefined } }, 'lease'],
+    [
+      'a bootstrap without lease terms',
+      { $case: 'init', value: { ...INIT, members: [], keySlots: undefined, generation: 1n, lease: undefined } },
+      'lease',
+    ],
     ['a seq past 2^63-1', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 1n, to: 2n ** 63n }] } }, '2^63-1'],
     ['an epoch past 2^53', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 2n ** 53n, to: 1n }] } }, 'epoch'],
     ['a caller without a name', { $case: 'raise', value: { ...run('a1'), allocId: '', raises: [] } }, 'alloc id'],

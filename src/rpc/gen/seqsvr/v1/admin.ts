@@ -48,7 +48,36 @@ export interface GetStatusResponse {
   /** The active alarms since the process started; at most one of each kind. */
   alarms: Alarm[];
   /** The highest cluster level that this node supports. Absent in release 0.1.0. */
-  knownLevel?: number | undefined;
+  knownLevel?:
+    | number
+    | undefined;
+  /** host:port of the admin port as bound; the host may be a wildcard. Absent if the node has none or runs 0.1.0. */
+  adminAddress?:
+    | string
+    | undefined;
+  /** Absent if the node has no admin port or runs 0.1.0. */
+  vitals?: NodeVitals | undefined;
+}
+
+/** A digest of a node's metrics, for the console and for tools. */
+export interface NodeVitals {
+  /** Seconds until each certificate expires, negative if it has, by use: listen, listen_roots, peerListen and so on. */
+  certificateSecondsLeft: { [key: string]: number };
+  /** StoreSvr: when this process last sent a snapshot, in Unix ms. 0: never. */
+  lastBackupUnixMs: bigint;
+  /** AllocSvr: replies since the process started, by duration. The bounds double from 50 us; the last bucket has none. */
+  replyCounts: number[];
+  /** AllocSvr: committed raises since the process started. */
+  raiseCount: bigint;
+  /** AllocSvr: the number of open reservations. */
+  reservationCount: number;
+  /** AllocSvr: the age of the oldest open reservation, which holds `stable` back. 0: none is open. */
+  stableLagMs: number;
+}
+
+export interface NodeVitals_CertificateSecondsLeftEntry {
+  key: string;
+  value: number;
 }
 
 export interface Alarm {
@@ -103,9 +132,9 @@ export interface StoreStatus {
   lease?:
     | LeaseTerms
     | undefined;
-  /** The number of sections in the set. 0: nothing is committed yet. */
+  /** The number of sections in the set, key sections included. 0: nothing is committed yet. */
   sectionCount: number;
-  /** The number of sections without an owner. */
+  /** The number of sections without an owner in the routing table. */
   unassignedCount: number;
   /** All known AllocSvrs, sorted by id. */
   allocs: AllocMember[];
@@ -142,7 +171,35 @@ export interface StoreStatus {
    * Leader only: the time until the cluster level rises automatically, provided that no older node appears. Absent if
    * no rise is scheduled.
    */
-  levelRisesInMs?: bigint | undefined;
+  levelRisesInMs?:
+    | bigint
+    | undefined;
+  /** Leader only: since when it has seen sections without an owner, in Unix ms. Absent if there are none. */
+  unassignedSinceUnixMs?:
+    | bigint
+    | undefined;
+  /** Set only while the arbiter is paused. */
+  pause?:
+    | Pause
+    | undefined;
+  /** Leader only: a human-readable reason why moves are blocked. Absent: not blocked. */
+  heldBackBy?:
+    | string
+    | undefined;
+  /** True if the audit trail shows that this generation began with a forced recovery. */
+  isRecovered?:
+    | boolean
+    | undefined;
+  /** How many of the sections count keys. Absent: the set has no key slots. */
+  keySectionCount?: number | undefined;
+}
+
+/** An operator's pause of the arbiter. */
+export interface Pause {
+  /** The requester and the reason. Empty if the audit trail no longer has them. */
+  reason: string;
+  /** When the pause began, in Unix ms. 0: unknown. */
+  sinceUnixMs: bigint;
 }
 
 /** An operator's request to keep the cluster level from rising. */
@@ -451,6 +508,8 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     role: undefined,
     alarms: [],
     knownLevel: undefined,
+    adminAddress: undefined,
+    vitals: undefined,
   };
 }
 
@@ -487,6 +546,12 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.knownLevel !== undefined) {
       writer.uint32(72).uint32(message.knownLevel);
+    }
+    if (message.adminAddress !== undefined) {
+      writer.uint32(82).string(message.adminAddress);
+    }
+    if (message.vitals !== undefined) {
+      NodeVitals.encode(message.vitals, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -574,6 +639,210 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             }
 
             message.knownLevel = reader.uint32();
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.adminAddress = reader.string();
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.vitals = NodeVitals.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseNodeVitals(): NodeVitals {
+  return {
+    certificateSecondsLeft: {},
+    lastBackupUnixMs: 0n,
+    replyCounts: [],
+    raiseCount: 0n,
+    reservationCount: 0,
+    stableLagMs: 0,
+  };
+}
+
+export const NodeVitals: MessageFns<NodeVitals> = {
+  encode(message: NodeVitals, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    globalThis.Object.entries(message.certificateSecondsLeft).forEach(([key, value]: [string, number]) => {
+      NodeVitals_CertificateSecondsLeftEntry.encode({ key: key as any, value }, writer.uint32(10).fork()).join();
+    });
+    if (message.lastBackupUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.lastBackupUnixMs) !== message.lastBackupUnixMs) {
+        throw new globalThis.Error("value provided for field message.lastBackupUnixMs of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.lastBackupUnixMs);
+    }
+    if (message.replyCounts.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.replyCounts) {
+        writer.double(v);
+      }
+      writer.join();
+    }
+    if (message.raiseCount !== 0n) {
+      if (BigInt.asUintN(64, message.raiseCount) !== message.raiseCount) {
+        throw new globalThis.Error("value provided for field message.raiseCount of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.raiseCount);
+    }
+    if (message.reservationCount !== 0) {
+      writer.uint32(40).uint32(message.reservationCount);
+    }
+    if (message.stableLagMs !== 0) {
+      writer.uint32(48).uint32(message.stableLagMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NodeVitals {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNodeVitals();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            const entry1 = NodeVitals_CertificateSecondsLeftEntry.decode(reader, reader.uint32());
+            if (entry1.value !== undefined) {
+              message.certificateSecondsLeft[entry1.key] = entry1.value;
+            }
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.lastBackupUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag === 25) {
+              message.replyCounts.push(reader.double());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.replyCounts.push(reader.double());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.raiseCount = reader.uint64() as bigint;
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.reservationCount = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.stableLagMs = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseNodeVitals_CertificateSecondsLeftEntry(): NodeVitals_CertificateSecondsLeftEntry {
+  return { key: "", value: 0 };
+}
+
+export const NodeVitals_CertificateSecondsLeftEntry: MessageFns<NodeVitals_CertificateSecondsLeftEntry> = {
+  encode(message: NodeVitals_CertificateSecondsLeftEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== 0) {
+      writer.uint32(17).double(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NodeVitals_CertificateSecondsLeftEntry {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNodeVitals_CertificateSecondsLeftEntry();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.value = reader.double();
             continue;
           }
         }
@@ -794,6 +1063,11 @@ function createBaseStoreStatus(): StoreStatus {
     level: undefined,
     levelHold: undefined,
     levelRisesInMs: undefined,
+    unassignedSinceUnixMs: undefined,
+    pause: undefined,
+    heldBackBy: undefined,
+    isRecovered: undefined,
+    keySectionCount: undefined,
   };
 }
 
@@ -900,6 +1174,24 @@ export const StoreStatus: MessageFns<StoreStatus> = {
         throw new globalThis.Error("value provided for field message.levelRisesInMs of type uint64 too large");
       }
       writer.uint32(208).uint64(message.levelRisesInMs);
+    }
+    if (message.unassignedSinceUnixMs !== undefined) {
+      if (BigInt.asUintN(64, message.unassignedSinceUnixMs) !== message.unassignedSinceUnixMs) {
+        throw new globalThis.Error("value provided for field message.unassignedSinceUnixMs of type uint64 too large");
+      }
+      writer.uint32(216).uint64(message.unassignedSinceUnixMs);
+    }
+    if (message.pause !== undefined) {
+      Pause.encode(message.pause, writer.uint32(226).fork()).join();
+    }
+    if (message.heldBackBy !== undefined) {
+      writer.uint32(234).string(message.heldBackBy);
+    }
+    if (message.isRecovered !== undefined) {
+      writer.uint32(240).bool(message.isRecovered);
+    }
+    if (message.keySectionCount !== undefined) {
+      writer.uint32(248).uint32(message.keySectionCount);
     }
     return writer;
   },
@@ -1123,6 +1415,106 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             }
 
             message.levelRisesInMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 27: {
+            if (tag !== 216) {
+              break;
+            }
+
+            message.unassignedSinceUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 28: {
+            if (tag !== 226) {
+              break;
+            }
+
+            message.pause = Pause.decode(reader, reader.uint32());
+            continue;
+          }
+          case 29: {
+            if (tag !== 234) {
+              break;
+            }
+
+            message.heldBackBy = reader.string();
+            continue;
+          }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.isRecovered = reader.bool();
+            continue;
+          }
+          case 31: {
+            if (tag !== 248) {
+              break;
+            }
+
+            message.keySectionCount = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePause(): Pause {
+  return { reason: "", sinceUnixMs: 0n };
+}
+
+export const Pause: MessageFns<Pause> = {
+  encode(message: Pause, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.reason !== "") {
+      writer.uint32(10).string(message.reason);
+    }
+    if (message.sinceUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.sinceUnixMs) !== message.sinceUnixMs) {
+        throw new globalThis.Error("value provided for field message.sinceUnixMs of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.sinceUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Pause {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePause();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.sinceUnixMs = reader.uint64() as bigint;
             continue;
           }
         }

@@ -6,7 +6,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { Geometry, SetMap, Version } from "./common.js";
+import { Geometry, KeySlots, SetMap, Version } from "./common.js";
 import { LeaseTerms, Raise, ReleasedRun } from "./store.js";
 
 /** One entry of the Raft log. A node stops at an unknown command, because skipping it would fork the state. */
@@ -63,6 +63,15 @@ export interface Command {
     | //
     /** Raises the cluster level. Releases that support only cluster level 0 do not know this command. */
     { $case: "raiseLevel"; value: RaiseLevelCommand }
+    | //
+    /** Creates the key slots. Requires cluster level 2. */
+    { $case: "enableKeys"; value: EnableKeysCommand }
+    | //
+    /** Leaves all keys to another set. Requires cluster level 2. */
+    { $case: "retireKeys"; value: RetireKeysCommand }
+    | //
+    /** Raises the write timeout. Requires cluster level 2. */
+    { $case: "raiseWriteTimeout"; value: RaiseWriteTimeoutCommand }
     | undefined;
 }
 
@@ -86,6 +95,12 @@ export interface InitCommand {
   members: MemberCommand[];
   /** The initial cluster level, which all initial members support. */
   level: number;
+  /** Requires cluster level 2. Absent: the set has no key slots. */
+  keySlots?:
+    | KeySlots
+    | undefined;
+  /** Requires cluster level 2. Absent: 10,000. */
+  writeTimeoutMs?: number | undefined;
 }
 
 /** Binds a Raft node id to a data directory. Rejected if the id is bound to another directory. */
@@ -362,6 +377,38 @@ export interface RaiseLevelCommand {
   atUnixMs: bigint;
 }
 
+/** Appends the key sections to the set. Rejected if it already has key slots. */
+export interface EnableKeysCommand {
+  /** The slots and their hash. Never absent. */
+  keySlots?:
+    | KeySlots
+    | undefined;
+  /** Every key starts above this number. It must not be 0 after a restore or a forced recovery. */
+  bump: bigint;
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+  /** The time of the request, in Unix ms. Informational only. */
+  atUnixMs: bigint;
+}
+
+/** Stops the set from serving keys, permanently. */
+export interface RetireKeysCommand {
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+  /** The time of the request, in Unix ms. Informational only. */
+  atUnixMs: bigint;
+}
+
+/** Rejected if the committed write timeout is longer. */
+export interface RaiseWriteTimeoutCommand {
+  /** The new write timeout. */
+  writeTimeoutMs: number;
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+  /** The time of the request, in Unix ms. Informational only. */
+  atUnixMs: bigint;
+}
+
 /** The stored form of one block of consecutive sections. */
 export interface SectionBlock {
   /** Consecutive ranges that cover the block. */
@@ -488,6 +535,12 @@ export interface ClusterRecord {
   auditCount: bigint;
   /** The number of lease changes so far. */
   leaseNumber: bigint;
+  /** Requires cluster level 2. Absent: the set has no key slots. */
+  keySlots?:
+    | KeySlots
+    | undefined;
+  /** Requires cluster level 2. Absent: 10,000. */
+  writeTimeoutMs?: number | undefined;
 }
 
 /**
@@ -580,6 +633,15 @@ export const Command: MessageFns<Command> = {
         break;
       case "raiseLevel":
         RaiseLevelCommand.encode(message.command.value, writer.uint32(138).fork()).join();
+        break;
+      case "enableKeys":
+        EnableKeysCommand.encode(message.command.value, writer.uint32(146).fork()).join();
+        break;
+      case "retireKeys":
+        RetireKeysCommand.encode(message.command.value, writer.uint32(154).fork()).join();
+        break;
+      case "raiseWriteTimeout":
+        RaiseWriteTimeoutCommand.encode(message.command.value, writer.uint32(162).fork()).join();
         break;
     }
     return writer;
@@ -734,6 +796,33 @@ export const Command: MessageFns<Command> = {
             message.command = { $case: "raiseLevel", value: RaiseLevelCommand.decode(reader, reader.uint32()) };
             continue;
           }
+          case 18: {
+            if (tag !== 146) {
+              break;
+            }
+
+            message.command = { $case: "enableKeys", value: EnableKeysCommand.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 19: {
+            if (tag !== 154) {
+              break;
+            }
+
+            message.command = { $case: "retireKeys", value: RetireKeysCommand.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.command = {
+              $case: "raiseWriteTimeout",
+              value: RaiseWriteTimeoutCommand.decode(reader, reader.uint32()),
+            };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -748,7 +837,17 @@ export const Command: MessageFns<Command> = {
 };
 
 function createBaseInitCommand(): InitCommand {
-  return { clusterId: "", generation: 0n, geometry: undefined, lease: undefined, raiseBy: 0n, members: [], level: 0 };
+  return {
+    clusterId: "",
+    generation: 0n,
+    geometry: undefined,
+    lease: undefined,
+    raiseBy: 0n,
+    members: [],
+    level: 0,
+    keySlots: undefined,
+    writeTimeoutMs: undefined,
+  };
 }
 
 export const InitCommand: MessageFns<InitCommand> = {
@@ -779,6 +878,12 @@ export const InitCommand: MessageFns<InitCommand> = {
     }
     if (message.level !== 0) {
       writer.uint32(56).uint32(message.level);
+    }
+    if (message.keySlots !== undefined) {
+      KeySlots.encode(message.keySlots, writer.uint32(66).fork()).join();
+    }
+    if (message.writeTimeoutMs !== undefined) {
+      writer.uint32(72).uint32(message.writeTimeoutMs);
     }
     return writer;
   },
@@ -850,6 +955,22 @@ export const InitCommand: MessageFns<InitCommand> = {
             }
 
             message.level = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.keySlots = KeySlots.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
             continue;
           }
         }
@@ -2614,6 +2735,222 @@ export const RaiseLevelCommand: MessageFns<RaiseLevelCommand> = {
   },
 };
 
+function createBaseEnableKeysCommand(): EnableKeysCommand {
+  return { keySlots: undefined, bump: 0n, reason: "", atUnixMs: 0n };
+}
+
+export const EnableKeysCommand: MessageFns<EnableKeysCommand> = {
+  encode(message: EnableKeysCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.keySlots !== undefined) {
+      KeySlots.encode(message.keySlots, writer.uint32(10).fork()).join();
+    }
+    if (message.bump !== 0n) {
+      if (BigInt.asUintN(64, message.bump) !== message.bump) {
+        throw new globalThis.Error("value provided for field message.bump of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.bump);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    if (message.atUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.atUnixMs) !== message.atUnixMs) {
+        throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.atUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EnableKeysCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEnableKeysCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.keySlots = KeySlots.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.bump = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRetireKeysCommand(): RetireKeysCommand {
+  return { reason: "", atUnixMs: 0n };
+}
+
+export const RetireKeysCommand: MessageFns<RetireKeysCommand> = {
+  encode(message: RetireKeysCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.reason !== "") {
+      writer.uint32(10).string(message.reason);
+    }
+    if (message.atUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.atUnixMs) !== message.atUnixMs) {
+        throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.atUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RetireKeysCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRetireKeysCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRaiseWriteTimeoutCommand(): RaiseWriteTimeoutCommand {
+  return { writeTimeoutMs: 0, reason: "", atUnixMs: 0n };
+}
+
+export const RaiseWriteTimeoutCommand: MessageFns<RaiseWriteTimeoutCommand> = {
+  encode(message: RaiseWriteTimeoutCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.writeTimeoutMs !== 0) {
+      writer.uint32(8).uint32(message.writeTimeoutMs);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    if (message.atUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.atUnixMs) !== message.atUnixMs) {
+        throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.atUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RaiseWriteTimeoutCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRaiseWriteTimeoutCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseSectionBlock(): SectionBlock {
   return { runs: [] };
 }
@@ -3313,6 +3650,8 @@ function createBaseClusterRecord(): ClusterRecord {
     sets: undefined,
     auditCount: 0n,
     leaseNumber: 0n,
+    keySlots: undefined,
+    writeTimeoutMs: undefined,
   };
 }
 
@@ -3353,6 +3692,12 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
         throw new globalThis.Error("value provided for field message.leaseNumber of type uint64 too large");
       }
       writer.uint32(72).uint64(message.leaseNumber);
+    }
+    if (message.keySlots !== undefined) {
+      KeySlots.encode(message.keySlots, writer.uint32(82).fork()).join();
+    }
+    if (message.writeTimeoutMs !== undefined) {
+      writer.uint32(88).uint32(message.writeTimeoutMs);
     }
     return writer;
   },
@@ -3440,6 +3785,22 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
             }
 
             message.leaseNumber = reader.uint64() as bigint;
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.keySlots = KeySlots.decode(reader, reader.uint32());
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
             continue;
           }
         }

@@ -46,6 +46,8 @@ export interface GetArbiterResponse {
   plan: PlannedMove[];
   /** All AllocSvrs, sorted by id. */
   allocs: AllocView[];
+  /** The committed write timeout. Absent: 10,000. */
+  writeTimeoutMs?: number | undefined;
 }
 
 export interface AllocView {
@@ -152,14 +154,18 @@ export interface ListSectionsRequest {
 }
 
 export interface ListSectionsResponse {
-  /** Ranges of sections with equal values, in section order. */
+  /** Ranges of uid sections with equal values, in section order. */
   sections: SectionView[];
   /** The current routing version. Never absent. */
   version?:
     | Version
     | undefined;
   /** The set's geometry. Never absent. */
-  geometry?: Geometry | undefined;
+  geometry?:
+    | Geometry
+    | undefined;
+  /** The key sections. Absent: the set has no key slots. */
+  keys?: KeySections | undefined;
 }
 
 export interface SectionView {
@@ -303,6 +309,50 @@ export interface SetSetsResponse {
   sets?: SetMap | undefined;
 }
 
+/** The sections that count keys. They are numbered after the uid sections. */
+export interface KeySections {
+  /** Ranges of key sections with equal values, in section order. */
+  sections: SectionView[];
+  /** The number of key slots. Never 0. */
+  slotCount: number;
+  /** The number of consecutive slots that share one max_seq. Never 0. */
+  slotsPerSection: number;
+  /** If true, the set serves no keys, because they belong to the home set. */
+  isRetired: boolean;
+}
+
+export interface EnableKeysRequest {
+  /** The number of key slots, at most 2^31. 0: the default. */
+  slotCount: number;
+  /** Every key starts above this number, which is at most 2^62. 0: keys start at 1. */
+  bump: bigint;
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+}
+
+export interface EnableKeysResponse {
+  /** False if the set already had these slots. */
+  isNew: boolean;
+}
+
+export interface RetireKeysRequest {
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+}
+
+export interface RetireKeysResponse {
+}
+
+export interface RaiseWriteTimeoutRequest {
+  /** The new write timeout, 100 to 3,600,000. */
+  writeTimeoutMs: number;
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+}
+
+export interface RaiseWriteTimeoutResponse {
+}
+
 function createBaseGetArbiterRequest(): GetArbiterRequest {
   return {};
 }
@@ -348,6 +398,7 @@ function createBaseGetArbiterResponse(): GetArbiterResponse {
     movingCount: 0,
     plan: [],
     allocs: [],
+    writeTimeoutMs: undefined,
   };
 }
 
@@ -379,6 +430,9 @@ export const GetArbiterResponse: MessageFns<GetArbiterResponse> = {
     }
     for (const v of message.allocs) {
       AllocView.encode(v!, writer.uint32(66).fork()).join();
+    }
+    if (message.writeTimeoutMs !== undefined) {
+      writer.uint32(72).uint32(message.writeTimeoutMs);
     }
     return writer;
   },
@@ -458,6 +512,14 @@ export const GetArbiterResponse: MessageFns<GetArbiterResponse> = {
             }
 
             message.allocs.push(AllocView.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
             continue;
           }
         }
@@ -1233,7 +1295,7 @@ export const ListSectionsRequest: MessageFns<ListSectionsRequest> = {
 };
 
 function createBaseListSectionsResponse(): ListSectionsResponse {
-  return { sections: [], version: undefined, geometry: undefined };
+  return { sections: [], version: undefined, geometry: undefined, keys: undefined };
 }
 
 export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
@@ -1246,6 +1308,9 @@ export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
     }
     if (message.geometry !== undefined) {
       Geometry.encode(message.geometry, writer.uint32(26).fork()).join();
+    }
+    if (message.keys !== undefined) {
+      KeySections.encode(message.keys, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1285,6 +1350,14 @@ export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
             }
 
             message.geometry = Geometry.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.keys = KeySections.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -2415,6 +2488,375 @@ export const SetSetsResponse: MessageFns<SetSetsResponse> = {
   },
 };
 
+function createBaseKeySections(): KeySections {
+  return { sections: [], slotCount: 0, slotsPerSection: 0, isRetired: false };
+}
+
+export const KeySections: MessageFns<KeySections> = {
+  encode(message: KeySections, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.sections) {
+      SectionView.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.slotCount !== 0) {
+      writer.uint32(16).uint32(message.slotCount);
+    }
+    if (message.slotsPerSection !== 0) {
+      writer.uint32(24).uint32(message.slotsPerSection);
+    }
+    if (message.isRetired !== false) {
+      writer.uint32(32).bool(message.isRetired);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KeySections {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKeySections();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.sections.push(SectionView.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.slotCount = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.slotsPerSection = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isRetired = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseEnableKeysRequest(): EnableKeysRequest {
+  return { slotCount: 0, bump: 0n, reason: "" };
+}
+
+export const EnableKeysRequest: MessageFns<EnableKeysRequest> = {
+  encode(message: EnableKeysRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slotCount !== 0) {
+      writer.uint32(8).uint32(message.slotCount);
+    }
+    if (message.bump !== 0n) {
+      if (BigInt.asUintN(64, message.bump) !== message.bump) {
+        throw new globalThis.Error("value provided for field message.bump of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.bump);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EnableKeysRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEnableKeysRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.slotCount = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.bump = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseEnableKeysResponse(): EnableKeysResponse {
+  return { isNew: false };
+}
+
+export const EnableKeysResponse: MessageFns<EnableKeysResponse> = {
+  encode(message: EnableKeysResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.isNew !== false) {
+      writer.uint32(8).bool(message.isNew);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EnableKeysResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEnableKeysResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.isNew = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRetireKeysRequest(): RetireKeysRequest {
+  return { reason: "" };
+}
+
+export const RetireKeysRequest: MessageFns<RetireKeysRequest> = {
+  encode(message: RetireKeysRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.reason !== "") {
+      writer.uint32(10).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RetireKeysRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRetireKeysRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRetireKeysResponse(): RetireKeysResponse {
+  return {};
+}
+
+export const RetireKeysResponse: MessageFns<RetireKeysResponse> = {
+  encode(_: RetireKeysResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RetireKeysResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRetireKeysResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRaiseWriteTimeoutRequest(): RaiseWriteTimeoutRequest {
+  return { writeTimeoutMs: 0, reason: "" };
+}
+
+export const RaiseWriteTimeoutRequest: MessageFns<RaiseWriteTimeoutRequest> = {
+  encode(message: RaiseWriteTimeoutRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.writeTimeoutMs !== 0) {
+      writer.uint32(8).uint32(message.writeTimeoutMs);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RaiseWriteTimeoutRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRaiseWriteTimeoutRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRaiseWriteTimeoutResponse(): RaiseWriteTimeoutResponse {
+  return {};
+}
+
+export const RaiseWriteTimeoutResponse: MessageFns<RaiseWriteTimeoutResponse> = {
+  encode(_: RaiseWriteTimeoutResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RaiseWriteTimeoutResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRaiseWriteTimeoutResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /**
  * Served by the Raft leader, which acts as the arbiter. Other StoreSvrs return NOT_LEADER with its address. The leader
  * confirms its leadership with a quorum for every call, so a response includes all earlier changes.
@@ -2571,6 +3013,41 @@ export const PlacementServiceService = {
     responseSerialize: (value: SetSetsResponse): Buffer => Buffer.from(SetSetsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SetSetsResponse => SetSetsResponse.decode(value),
   },
+  /**
+   * Gives the set its key slots, once. Fails with INVALID_ARGUMENT below cluster level 2, in any set but the home set,
+   * without a bump after a restore or a forced recovery, or if the request would change existing slots.
+   */
+  enableKeys: {
+    path: "/seqsvr.v1.PlacementService/EnableKeys" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: EnableKeysRequest): Buffer => Buffer.from(EnableKeysRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): EnableKeysRequest => EnableKeysRequest.decode(value),
+    responseSerialize: (value: EnableKeysResponse): Buffer => Buffer.from(EnableKeysResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): EnableKeysResponse => EnableKeysResponse.decode(value),
+  },
+  /** Stops this set from serving keys, permanently. Call it BEFORE the set is added to another set's map. */
+  retireKeys: {
+    path: "/seqsvr.v1.PlacementService/RetireKeys" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RetireKeysRequest): Buffer => Buffer.from(RetireKeysRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RetireKeysRequest => RetireKeysRequest.decode(value),
+    responseSerialize: (value: RetireKeysResponse): Buffer => Buffer.from(RetireKeysResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RetireKeysResponse => RetireKeysResponse.decode(value),
+  },
+  /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
+  raiseWriteTimeout: {
+    path: "/seqsvr.v1.PlacementService/RaiseWriteTimeout" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RaiseWriteTimeoutRequest): Buffer =>
+      Buffer.from(RaiseWriteTimeoutRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RaiseWriteTimeoutRequest => RaiseWriteTimeoutRequest.decode(value),
+    responseSerialize: (value: RaiseWriteTimeoutResponse): Buffer =>
+      Buffer.from(RaiseWriteTimeoutResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RaiseWriteTimeoutResponse => RaiseWriteTimeoutResponse.decode(value),
+  },
 } as const;
 
 export interface PlacementServiceServer extends UntypedServiceImplementation {
@@ -2608,6 +3085,15 @@ export interface PlacementServiceServer extends UntypedServiceImplementation {
   getSets: handleUnaryCall<GetSetsRequest, GetSetsResponse>;
   /** Changes the set map by compare-and-set in the home set, or stores a copy in another set. */
   setSets: handleUnaryCall<SetSetsRequest, SetSetsResponse>;
+  /**
+   * Gives the set its key slots, once. Fails with INVALID_ARGUMENT below cluster level 2, in any set but the home set,
+   * without a bump after a restore or a forced recovery, or if the request would change existing slots.
+   */
+  enableKeys: handleUnaryCall<EnableKeysRequest, EnableKeysResponse>;
+  /** Stops this set from serving keys, permanently. Call it BEFORE the set is added to another set's map. */
+  retireKeys: handleUnaryCall<RetireKeysRequest, RetireKeysResponse>;
+  /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
+  raiseWriteTimeout: handleUnaryCall<RaiseWriteTimeoutRequest, RaiseWriteTimeoutResponse>;
 }
 
 export interface PlacementServiceClient extends Client {
@@ -2840,6 +3326,57 @@ export interface PlacementServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SetSetsResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Gives the set its key slots, once. Fails with INVALID_ARGUMENT below cluster level 2, in any set but the home set,
+   * without a bump after a restore or a forced recovery, or if the request would change existing slots.
+   */
+  enableKeys(
+    request: EnableKeysRequest,
+    callback: (error: ServiceError | null, response: EnableKeysResponse) => void,
+  ): ClientUnaryCall;
+  enableKeys(
+    request: EnableKeysRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: EnableKeysResponse) => void,
+  ): ClientUnaryCall;
+  enableKeys(
+    request: EnableKeysRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: EnableKeysResponse) => void,
+  ): ClientUnaryCall;
+  /** Stops this set from serving keys, permanently. Call it BEFORE the set is added to another set's map. */
+  retireKeys(
+    request: RetireKeysRequest,
+    callback: (error: ServiceError | null, response: RetireKeysResponse) => void,
+  ): ClientUnaryCall;
+  retireKeys(
+    request: RetireKeysRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RetireKeysResponse) => void,
+  ): ClientUnaryCall;
+  retireKeys(
+    request: RetireKeysRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RetireKeysResponse) => void,
+  ): ClientUnaryCall;
+  /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
+  raiseWriteTimeout(
+    request: RaiseWriteTimeoutRequest,
+    callback: (error: ServiceError | null, response: RaiseWriteTimeoutResponse) => void,
+  ): ClientUnaryCall;
+  raiseWriteTimeout(
+    request: RaiseWriteTimeoutRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RaiseWriteTimeoutResponse) => void,
+  ): ClientUnaryCall;
+  raiseWriteTimeout(
+    request: RaiseWriteTimeoutRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RaiseWriteTimeoutResponse) => void,
   ): ClientUnaryCall;
 }
 
