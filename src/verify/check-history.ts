@@ -1,5 +1,5 @@
 import { SEQ_MAX } from '../model/ids.js';
-import type { Operation, Violation } from './history.js';
+import { type AnyOperation, counterOf, type Violation } from './history.js';
 import { orderOf, ranksOf } from './order.js';
 
 export { showViolations, type Violation } from './history.js';
@@ -11,18 +11,19 @@ const ADVANCE = 2;
 
 /**
  * Checks whether a correct sequence service could have produced a history. The check is exact, takes O(n log n) and
- * treats each uid separately, because linearizability is local (Herlihy & Wing). Gaps are allowed.
+ * treats each uid and each key separately, because linearizability is local (Herlihy & Wing). Gaps are allowed, so
+ * keys that share a slot need no special case: to each of them, the numbers of the others are gaps.
  *
- * The model keeps two values per uid, both initially 0: the largest number so far, c, and the known counter value, h.
+ * The model keeps two values per counter, both initially 0: the largest number so far, c, and the known counter value, h.
  *   next(n) -> [first, last]      legal if first > c and last = first + n - 1; then c := h := last
  *   current -> seq, exact: false  legal if seq >= c; then c := seq (after a takeover, all later numbers exceed seq)
  *   current -> seq, exact: true   legal if seq = c = h
  *   advance(to) -> seq            legal if seq >= to and seq >= c; then h := to if seq = to > c, and c := seq
  *                                 (seq > to means that the counter was already there)
  *
- * THEOREM. Each answered operation has a key: the last number of a range, or the value that `current` or `advance`
- * returned. Operations with an unknown outcome have no key. Let m(o) be the largest key among the operations that
- * returned strictly before o was invoked, and p(v) the largest key below v (each 0 if there is none). The history is
+ * THEOREM. Each answered operation has an end: the last number of a range, or the value that `current` or `advance`
+ * returned. Operations with an unknown outcome have no end. Let m(o) be the largest end among the operations that
+ * returned strictly before o was invoked, and p(v) the largest end below v (each 0 if there is none). The history is
  * linearizable if and only if
  *   (a) the ranges are disjoint, and no value v lies inside a range (first <= v < last);
  *   (b) every range has first > m(o), every value has v >= m(o), and the value of advance(to) has v >= to;
@@ -30,14 +31,14 @@ const ADVANCE = 2;
  *       v or has an unknown outcome; or can be matched to its own unknown `next` with m < v and count <= v - p(v).
  *       Equal values share one such `next`.
  *
- * Proof. (=>) Along a legal sequence, keys never decrease, and they increase at every `next`. This forces the order of
- * any two operations with different keys, and puts a range before a value equal to its end. Legality in that order
+ * Proof. (=>) Along a legal sequence, ends never decrease, and they increase at every `next`. This forces the order of
+ * any two operations with different ends, and puts a range before a value equal to its end. Legality in that order
  * gives (a). An operation that returned before o was invoked precedes o, which gives (b). An exact v equals h, so a
  * `next` ended at v or an advance(v) moved the counter up to v. If no answered `next` did, it was an advance or an
  * unknown `next` whose numbers all exceed p(v), which different values cannot share. That operation was not invoked
- * after a key >= v had returned, or it would have found c >= v. This gives (c).
+ * after an end >= v had returned, or it would have found c >= v. This gives (c).
  *
- * (<=) Sort by key. Among equal keys, put the range (or the operation that (c) matched to v) first, then the values by
+ * (<=) Sort by end. Among equal ends, put the range (or the operation that (c) matched to v) first, then the values by
  * invocation. Drop the other unknown operations; they only increase c, so the sequence stays legal. The order is legal
  * by (a) and (c), and respects real time by (b): an answered advance(v) chosen by (c) has m < v, so no other value v
  * returned before it was invoked, and an unknown operation never returned, so nothing has to follow it. QED.
@@ -45,16 +46,15 @@ const ADVANCE = 2;
  * The matching for (c) is greedy. In ascending order, each value takes the largest unknown `next` that fits. A `next`
  * with m < v satisfies that condition for all later values too, so it is always best to keep the smaller ones.
  */
-export function checkHistory(operations: readonly Operation[]): CheckResult {
+export function checkHistory(operations: readonly AnyOperation[]): CheckResult {
   const violations: Violation[] = [];
-  const reportOf =
-    (uid: bigint): Report =>
-    (kind, pair, why) =>
-      void violations.push({ kind, uid, ...pair, why });
+  const report: Report = (kind, pair, why) => {
+    const counter = counterOf(pair.operation);
+    violations.push({ kind, ...(typeof counter === 'string' ? { key: counter } : { uid: counter }), ...pair, why });
+  };
   const columns = new Columns(operations);
   const counts = { answered: 0, unknown: 0 };
-  for (const group of byUid(columns, counts, reportOf).values()) {
-    const report = reportOf(group.uid);
+  for (const group of byCounter(columns, counts, report).values()) {
     const answers = answersOf(columns, group);
     checkUniqueness(answers, report);
     checkRealTime(answers, report);
@@ -74,25 +74,26 @@ export interface CheckResult {
 type Pair = Pick<Violation, 'earlier' | 'operation'>;
 type Report = (kind: Violation['kind'], pair: Pair, why: string) => void;
 
-/** The operations of one uid. Answered operations are indexes into the columns; incomparable ones are omitted. */
+/** The operations of one counter. Answered operations are indexes into the columns; incomparable ones are omitted. */
 interface Group {
-  readonly uid: bigint;
+  readonly counter: bigint | string;
   readonly ranges: number[];
   readonly values: number[];
   /** Operations with an unknown outcome, except `current`, which has no effect. */
-  readonly unknowns: Operation[];
+  readonly unknowns: AnyOperation[];
 }
 
 /** Groups and counts the operations, fills the columns and validates each answer on its own, all in one pass. */
-function byUid(columns: Columns, counts: { answered: number; unknown: number }, reportOf: (uid: bigint) => Report): ReadonlyMap<bigint, Group> {
-  const groups = new Map<bigint, Group>();
+function byCounter(columns: Columns, counts: { answered: number; unknown: number }, report: Report): ReadonlyMap<bigint | string, Group> {
+  const groups = new Map<bigint | string, Group>();
   let group: Group | undefined;
   for (const [index, operation] of columns.operations.entries()) {
-    const { uid, outcome, call } = operation;
-    if (group?.uid !== uid) group = groups.get(uid);
+    const { outcome, call } = operation;
+    const counter = counterOf(operation);
+    if (group?.counter !== counter) group = groups.get(counter);
     if (group === undefined) {
-      group = { uid, ranges: [], values: [], unknowns: [] };
-      groups.set(uid, group);
+      group = { counter, ranges: [], values: [], unknowns: [] };
+      groups.set(counter, group);
     }
     if (outcome.type === 'unknown' && call !== 'current') {
       counts.unknown += 1;
@@ -101,7 +102,7 @@ function byUid(columns: Columns, counts: { answered: number; unknown: number }, 
     if (outcome.type !== 'numbers' && outcome.type !== 'value') continue;
     counts.answered += 1;
     const problem = outcome.type === 'numbers' ? validateRange(operation) : validateValue(operation);
-    if (problem !== undefined) reportOf(uid)('shape', { earlier: undefined, operation }, problem);
+    if (problem !== undefined) report('shape', { earlier: undefined, operation }, problem);
     if (problem !== undefined && !isComparable(operation)) continue;
     columns.set(index, operation);
     (outcome.type === 'numbers' ? group.ranges : group.values).push(index);
@@ -109,84 +110,86 @@ function byUid(columns: Columns, counts: { answered: number; unknown: number }, 
   return groups;
 }
 
-function validateRange(operation: Operation): string | undefined {
-  const [first, last] = [firstOf(operation), keyOf(operation)];
+function validateRange(operation: AnyOperation): string | undefined {
+  const [first, last] = [firstOf(operation), endOf(operation)];
   if (first >= 1n && last <= SEQ_MAX && last - first === BigInt(operation.count - 1)) return undefined;
   return `${first}..${last} is not ${operation.count} numbers in [1, 2^63-1]`;
 }
 
-function validateValue(operation: Operation): string | undefined {
-  const { call, to } = operation;
-  const value = keyOf(operation);
+function validateValue(operation: AnyOperation): string | undefined {
+  const { call, to, key, outcome } = operation;
+  const value = endOf(operation);
   if (value < 0n || value > SEQ_MAX) return `${value} is not in [0, 2^63-1]`;
+  if (key !== undefined && call === 'current' && outcome.type === 'value' && outcome.exact)
+    return `current was exactly ${value}, but a key may share its counter and only has an upper bound`;
   return call === 'advance' && to !== undefined && value < to ? `advance to ${to} left the counter at ${value}` : undefined;
 }
 
-function isComparable(operation: Operation): boolean {
-  const [first, key] = [firstOf(operation), keyOf(operation)];
-  return first >= 0n && first <= key && key <= SEQ_MAX;
+function isComparable(operation: AnyOperation): boolean {
+  const [first, end] = [firstOf(operation), endOf(operation)];
+  return first >= 0n && first <= end && end <= SEQ_MAX;
 }
 
 /** Checks the first part of (a): the ranges are disjoint. This does not depend on timestamps. */
-function checkUniqueness({ operationAt, rangeCount, firsts, keys }: Answers, report: Report): void {
+function checkUniqueness({ operationAt, rangeCount, firsts, ends }: Answers, report: Report): void {
   let highest = -1;
   for (const index of orderOf(new Float64Array(firsts.subarray(0, rangeCount)))) {
-    if (highest !== -1 && at(firsts, index) <= at(keys, highest)) {
+    if (highest !== -1 && at(firsts, index) <= at(ends, highest)) {
       const operation = operationAt(index);
       report('uniqueness', { earlier: operationAt(highest), operation }, `${firstOf(operation)} was handed out twice`);
     }
-    if (highest === -1 || at(keys, index) > at(keys, highest)) highest = index;
+    if (highest === -1 || at(ends, index) > at(ends, highest)) highest = index;
   }
 }
 
 /** Checks (b): each answer is consistent with everything that returned before its invocation. */
 function checkRealTime(answers: Answers, report: Report): void {
-  const { operationAt, rangeCount, firsts, keys, invoked } = answers;
+  const { operationAt, rangeCount, firsts, ends, invoked } = answers;
   const before = highestBefore(answers, invoked);
   for (const index of orderOf(invoked)) {
     const earlierIndex = at(before, index);
-    if (earlierIndex === -1 || at(firsts, index) > at(keys, earlierIndex)) continue;
+    if (earlierIndex === -1 || at(firsts, index) > at(ends, earlierIndex)) continue;
     const pair = { earlier: operationAt(earlierIndex), operation: operationAt(index) };
-    const earlierText = `${keyOf(pair.earlier)} had been ${earlierIndex < rangeCount ? 'returned' : 'reported as current'}`;
+    const earlierText = `${endOf(pair.earlier)} had been ${earlierIndex < rangeCount ? 'returned' : 'reported as current'}`;
     if (index < rangeCount) report('order', pair, `${firstOf(pair.operation)} was handed out after ${earlierText}`);
-    else if (at(keys, index) < at(keys, earlierIndex))
-      report('current', pair, `${pair.operation.call} said ${keyOf(pair.operation)} after ${earlierText}`);
+    else if (at(ends, index) < at(ends, earlierIndex))
+      report('current', pair, `${pair.operation.call} said ${endOf(pair.operation)} after ${earlierText}`);
   }
 }
 
 /** Checks the second part of (a): no value lies inside a range. */
-function checkWithin({ operationAt, count, rangeCount, firsts, keys, rankCount }: Answers, report: Report): void {
+function checkWithin({ operationAt, count, rangeCount, firsts, ends, rankCount }: Answers, report: Report): void {
   // For each rank, 1 + the index of the highest-reaching range that starts at or below it, or 0 if there is none.
   const reaching = new Uint32Array(rankCount);
   for (let index = 0; index < rangeCount; index += 1) {
     const known = at(reaching, at(firsts, index));
-    if (known === 0 || at(keys, index) > at(keys, known - 1)) reaching[at(firsts, index)] = index + 1;
+    if (known === 0 || at(ends, index) > at(ends, known - 1)) reaching[at(firsts, index)] = index + 1;
   }
   for (let rank = 1; rank < rankCount; rank += 1) {
     const [below, here] = [at(reaching, rank - 1), at(reaching, rank)];
-    if (below !== 0 && (here === 0 || at(keys, below - 1) > at(keys, here - 1))) reaching[rank] = below;
+    if (below !== 0 && (here === 0 || at(ends, below - 1) > at(ends, here - 1))) reaching[rank] = below;
   }
   for (let index = rangeCount; index < count; index += 1) {
-    const around = at(reaching, at(keys, index)) - 1;
-    if (around === -1 || at(keys, around) <= at(keys, index)) continue;
+    const around = at(reaching, at(ends, index)) - 1;
+    if (around === -1 || at(ends, around) <= at(ends, index)) continue;
     const pair = { earlier: operationAt(around), operation: operationAt(index) };
-    const range = `${firstOf(pair.earlier)}..${keyOf(pair.earlier)}`;
-    report('current', pair, `${pair.operation.call} said ${keyOf(pair.operation)}, within the range ${range}`);
+    const range = `${firstOf(pair.earlier)}..${endOf(pair.earlier)}`;
+    report('current', pair, `${pair.operation.call} said ${endOf(pair.operation)}, within the range ${range}`);
   }
 }
 
 /** Checks (c): each exact value is explained by an answered `next`, an `advance`, or its own unknown `next`. */
-function checkExact(answers: Answers, unknowns: readonly Operation[], report: Report): void {
-  const { operationAt, count, rangeCount, keys, marks } = answers;
-  // For each rank, the index of an answer with that key (preferably a range), or -1 if there is none.
+function checkExact(answers: Answers, unknowns: readonly AnyOperation[], report: Report): void {
+  const { operationAt, count, rangeCount, ends, marks } = answers;
+  // For each rank, the index of an answer with that end (preferably a range), or -1 if there is none.
   const indexByRank = new Int32Array(answers.rankCount).fill(-1);
-  for (let index = count - 1; index >= 0; index -= 1) indexByRank[at(keys, index)] = index;
+  for (let index = count - 1; index >= 0; index -= 1) indexByRank[at(ends, index)] = index;
   const unexplained: number[] = [];
   for (let index = rangeCount; index < count; index += 1) {
-    if (at(marks, index) === EXACT && at(indexByRank, at(keys, index)) >= rangeCount && keyOf(operationAt(index)) > 0n) unexplained.push(index);
+    if (at(marks, index) === EXACT && at(indexByRank, at(ends, index)) >= rangeCount && endOf(operationAt(index)) > 0n) unexplained.push(index);
   }
   if (unexplained.length === 0) return;
-  unexplained.sort((one, other) => at(keys, one) - at(keys, other));
+  unexplained.sort((one, other) => at(ends, one) - at(ends, other));
   const targets = advanceTargets(answers, unknowns);
   const nexts = new UnknownNexts(
     answers,
@@ -194,38 +197,38 @@ function checkExact(answers: Answers, unknowns: readonly Operation[], report: Re
   );
   let explained = -1;
   for (const index of unexplained) {
-    const rank = at(keys, index);
-    const value = keyOf(operationAt(index));
+    const rank = at(ends, index);
+    const value = endOf(operationAt(index));
     if (rank === explained || targets.has(value)) continue;
     let belowRank = rank - 1;
     while (belowRank >= 0 && at(indexByRank, belowRank) === -1) belowRank -= 1;
-    const below = belowRank === -1 ? 0n : keyOf(operationAt(at(indexByRank, belowRank)));
+    const below = belowRank === -1 ? 0n : endOf(operationAt(at(indexByRank, belowRank)));
     if (nexts.take({ value, below })) explained = rank;
     else report('current', { earlier: undefined, operation: operationAt(index) }, `current was exactly ${value}, where no next can have ended`);
   }
 }
 
 /** Returns the targets of the `advance` calls that may have moved the counter. */
-function advanceTargets(answers: Answers, unknowns: readonly Operation[]): ReadonlySet<bigint> {
+function advanceTargets(answers: Answers, unknowns: readonly AnyOperation[]): ReadonlySet<bigint> {
   const { count, rangeCount, marks, operationAt } = answers;
-  const answered: Operation[] = [];
+  const answered: AnyOperation[] = [];
   for (let index = rangeCount; index < count; index += 1) if (at(marks, index) === ADVANCE) answered.push(operationAt(index));
-  const reachedTarget = answered.filter((operation) => keyOf(operation) === operation.to);
+  const reachedTarget = answered.filter((operation) => endOf(operation) === operation.to);
   const advances = [...reachedTarget, ...unknowns.filter(({ call }) => call === 'advance')];
-  const before = highestKeyBefore(answers, advances);
+  const before = highestEndBefore(answers, advances);
   return new Set(advances.flatMap(({ to = 0n }, index) => (at(before, index) < to ? [to] : [])));
 }
 
 /** The `next` calls with an unknown outcome that are not yet matched to a value. */
 class UnknownNexts {
-  /** Sorted by m, the highest key before the call. A call can explain any value above its m. */
+  /** Sorted by m, the highest end before the call. A call can explain any value above its m. */
   readonly #candidates: readonly { readonly count: bigint; readonly highest: bigint }[];
   #eligibleCount = 0;
   /** The counts of the eligible, unmatched calls in ascending order. */
   readonly #counts: bigint[] = [];
 
-  constructor(answers: Answers, unknowns: readonly Operation[]) {
-    const before = highestKeyBefore(answers, unknowns);
+  constructor(answers: Answers, unknowns: readonly AnyOperation[]) {
+    const before = highestEndBefore(answers, unknowns);
     this.#candidates = unknowns
       .map((unknown, index) => ({ count: BigInt(unknown.count), highest: at(before, index) }))
       .sort((one, other) => compare(one.highest, other.highest));
@@ -253,12 +256,12 @@ class UnknownNexts {
 }
 
 /** Returns m(o) of the theorem for each operation. */
-function highestKeyBefore(answers: Answers, operations: readonly Operation[]): bigint[] {
+function highestEndBefore(answers: Answers, operations: readonly AnyOperation[]): bigint[] {
   const indexes = highestBefore(
     answers,
     Float64Array.from(operations, ({ invokedNs }) => invokedNs),
   );
-  return Array.from(indexes, (index) => (index === -1 ? 0n : keyOf(answers.operationAt(index))));
+  return Array.from(indexes, (index) => (index === -1 ? 0n : endOf(answers.operationAt(index))));
 }
 
 /** Returns the length of the prefix that satisfies `holds`, by binary search. No later item may satisfy it. */
@@ -283,33 +286,33 @@ function at<Item>(list: ArrayLike<Item>, index: number): Item {
 }
 
 /**
- * A history in columnar form. With a million operations, memory access dominates, and visiting the objects uid by uid
+ * A history in columnar form. With a million operations, memory access dominates, and visiting the objects by counter
  * would cause a cache miss for each.
  */
 class Columns {
-  readonly operations: readonly Operation[];
+  readonly operations: readonly AnyOperation[];
   readonly firsts: BigInt64Array;
-  readonly keys: BigInt64Array;
+  readonly ends: BigInt64Array;
   readonly invoked: Float64Array;
   readonly returned: Float64Array;
   /** EXACT, ADVANCE, or 0 for any other answer. */
   readonly marks: Uint8Array;
 
-  constructor(operations: readonly Operation[]) {
+  constructor(operations: readonly AnyOperation[]) {
     const { length } = operations;
     this.operations = operations;
     this.firsts = new BigInt64Array(length);
-    this.keys = new BigInt64Array(length);
+    this.ends = new BigInt64Array(length);
     this.invoked = new Float64Array(length);
     this.returned = new Float64Array(length);
     this.marks = new Uint8Array(length);
   }
 
   /** Stores an answered operation. Its numbers must fit in 63 bits. */
-  set(index: number, operation: Operation): void {
+  set(index: number, operation: AnyOperation): void {
     const { outcome } = operation;
     this.firsts[index] = firstOf(operation);
-    this.keys[index] = keyOf(operation);
+    this.ends[index] = endOf(operation);
     this.invoked[index] = operation.invokedNs;
     this.returned[index] = operation.returnedNs;
     this.marks[index] = operation.call === 'advance' ? ADVANCE : outcome.type === 'value' && outcome.exact ? EXACT : 0;
@@ -317,25 +320,25 @@ class Columns {
 }
 
 /**
- * The answered operations of one uid, with ranges before values. Numbers are replaced by their ranks, which are small
+ * The answered operations of one counter, with ranges before values. Numbers are replaced by their ranks, which are small
  * and preserve the order.
  */
 interface Answers {
   readonly count: number;
-  /** Indexes below this are ranges [first, key]. The rest are values, with first = key. */
+  /** Indexes below this are ranges [first, end]. The rest are values, with first = end. */
   readonly rangeCount: number;
   readonly firsts: Uint32Array;
-  readonly keys: Uint32Array;
+  readonly ends: Uint32Array;
   readonly rankCount: number;
   readonly marks: Uint8Array;
   readonly invoked: Float64Array;
   readonly returned: Float64Array;
   /** The indexes sorted by return time. */
   readonly byReturn: Uint32Array;
-  readonly operationAt: (index: number) => Operation;
+  readonly operationAt: (index: number) => AnyOperation;
 }
 
-/** Extracts the answers of one uid. `ranges` and `values` are indexes into the columns. */
+/** Extracts the answers of one counter. `ranges` and `values` are indexes into the columns. */
 function answersOf(columns: Columns, { ranges, values }: { readonly ranges: readonly number[]; readonly values: readonly number[] }): Answers {
   const rows = ranges.concat(values);
   const count = rows.length;
@@ -346,32 +349,32 @@ function answersOf(columns: Columns, { ranges, values }: { readonly ranges: read
   for (let index = 0; index < count; index += 1) {
     const row = rows[index] as number;
     numbers[index] = columns.firsts[row] as bigint;
-    numbers[count + index] = columns.keys[row] as bigint;
+    numbers[count + index] = columns.ends[row] as bigint;
     invoked[index] = columns.invoked[row] as number;
     returned[index] = columns.returned[row] as number;
     marks[index] = columns.marks[row] as number;
   }
   const { ranks, rankCount } = ranksOf(numbers);
-  const operationAt = (index: number): Operation => columns.operations[rows[index] as number] as Operation;
-  const byIndex = { firsts: ranks.subarray(0, count), keys: ranks.subarray(count), marks, invoked, returned, operationAt };
+  const operationAt = (index: number): AnyOperation => columns.operations[rows[index] as number] as AnyOperation;
+  const byIndex = { firsts: ranks.subarray(0, count), ends: ranks.subarray(count), marks, invoked, returned, operationAt };
   return { count, rangeCount: ranges.length, rankCount, byReturn: orderOf(returned), ...byIndex };
 }
 
 /** Returns the first number of a range, or the value itself. */
-function firstOf(operation: Operation): bigint {
+function firstOf(operation: AnyOperation): bigint {
   const { outcome } = operation;
-  return outcome.type === 'numbers' ? outcome.first : keyOf(operation);
+  return outcome.type === 'numbers' ? outcome.first : endOf(operation);
 }
 
 /** Returns the last number of a range, or the value itself. */
-function keyOf({ outcome }: Operation): bigint {
+function endOf({ outcome }: AnyOperation): bigint {
   if (outcome.type === 'numbers') return outcome.last;
   return outcome.type === 'value' ? outcome.seq : 0n;
 }
 
 /** For each moment, returns the index of the highest answer that returned strictly before it, or -1 if none did. */
 function highestBefore(answers: Answers, moments: Float64Array): Int32Array {
-  const { keys, returned, byReturn } = answers;
+  const { ends, returned, byReturn } = answers;
   const found = new Int32Array(moments.length);
   let next = 0;
   let highest = -1;
@@ -380,7 +383,7 @@ function highestBefore(answers: Answers, moments: Float64Array): Int32Array {
     for (; next < byReturn.length; next += 1) {
       const index = byReturn[next] as number;
       if ((returned[index] as number) >= moment) break;
-      if (highest === -1 || (keys[index] as number) > (keys[highest] as number)) highest = index;
+      if (highest === -1 || (ends[index] as number) > (ends[highest] as number)) highest = index;
     }
     found[at] = highest;
   }

@@ -5,12 +5,19 @@ import { parseSeq, parseUid } from '../model/ids.js';
 const SHOWN_MAX = 60;
 const CALLS = ['next', 'current', 'advance'] as const;
 
+/** A call for a uid. */
+export type Operation = Call & { readonly uid: bigint; readonly key?: undefined };
+
+/** A call for a key. Key '42' and uid 42 are different counters. */
+export type KeyOperation = Call & { readonly key: string; readonly uid?: undefined };
+
+export type AnyOperation = Operation | KeyOperation;
+
 /** One call as its caller saw it. A range is one operation, and so is each item of a `nextMany`. */
-export interface Operation {
+interface Call {
   readonly id: number;
   readonly client: string;
   readonly call: 'next' | 'current' | 'advance';
-  readonly uid: bigint;
   /** How many numbers were asked for; 0 for `current` and `advance`. */
   readonly count: number;
   /** The target of an `advance`; absent for other calls. */
@@ -50,30 +57,43 @@ export type ViolationKind = 'shape' | 'uniqueness' | 'order' | 'current';
 
 export interface Violation {
   readonly kind: ViolationKind;
-  readonly uid: bigint;
+  /** Exactly one of `uid` and `key` is set. */
+  readonly uid?: bigint;
+  readonly key?: string;
   /** The operation that contradicts `operation`, if there is a single one. */
-  readonly earlier: Operation | undefined;
-  readonly operation: Operation;
+  readonly earlier: AnyOperation | undefined;
+  readonly operation: AnyOperation;
   readonly why: string;
 }
 
+/** Returns the uid or the key of an operation. Their types differ, so a uid never equals a key. */
+export function counterOf(operation: AnyOperation): bigint | string {
+  return operation.key === undefined ? operation.uid : operation.key;
+}
+
+/** Summarizes a violation in one line. */
+export function headlineOf({ kind, uid, key, why }: Violation): string {
+  return `${kind}: ${key === undefined ? `uid ${uid}` : `key ${JSON.stringify(key)}`}: ${why}`;
+}
+
 /** Formats a line of a history file: one JSON object, with 64-bit numbers as strings. */
-export function operationToLine(entry: Operation | Fault): string {
+export function operationToLine(entry: AnyOperation | Fault): string {
   return JSON.stringify(entry, (_, value: unknown) => (typeof value === 'bigint' ? value.toString() : value));
 }
 
 /** Formats up to `limit` violations as text, each followed by its operations. */
 export function showViolations(violations: readonly Violation[], limit = 10): string {
-  const shown = violations.slice(0, limit).map(({ kind, uid, earlier, operation, why }) => {
+  const shown = violations.slice(0, limit).map((violation) => {
+    const { earlier, operation } = violation;
     const lines = [earlier, operation].flatMap((one) => (one === undefined ? [] : [`    ${operationToLine(one)}`]));
-    return [`${kind}: uid ${uid}: ${why}`, ...lines].join('\n');
+    return [headlineOf(violation), ...lines].join('\n');
   });
   return [...shown, ...(violations.length > limit ? [`and ${violations.length - limit} more`] : [])].join('\n');
 }
 
 /** The contents of a history file. */
 export interface RecordedHistory {
-  readonly operations: readonly Operation[];
+  readonly operations: readonly AnyOperation[];
   readonly faults: readonly Fault[];
   /** The number of the last line if it was truncated, for example because the recorder was killed. It is ignored. */
   readonly cutOffLine: number | undefined;
@@ -85,7 +105,7 @@ export interface RecordedHistory {
  */
 export class HistoryParser {
   readonly #file: string;
-  readonly #operations: Operation[] = [];
+  readonly #operations: AnyOperation[] = [];
   readonly #faults: Fault[] = [];
   #line = 0;
   /** Set if the latest line was invalid JSON. The error is thrown if another line follows. */
@@ -139,7 +159,7 @@ export function parseHistory(text: string, file: string): RecordedHistory {
 
 type Fields = Readonly<Record<string, unknown>>;
 
-function entryOf(value: unknown): Operation | Fault {
+function entryOf(value: unknown): AnyOperation | Fault {
   const fields = fieldsOf(value, 'a line');
   return 'fault' in fields ? faultOf(fields) : operationOf(fields);
 }
@@ -153,7 +173,7 @@ function faultOf(fields: Fields): Fault {
   return { fault, fromNs, toNs };
 }
 
-function operationOf(fields: Fields): Operation {
+function operationOf(fields: Fields): AnyOperation {
   const call = CALLS.find((name) => name === fields['call']);
   if (call === undefined) throw invalid(`call must be one of ${CALLS.join(', ')}, got ${show(fields['call'])}`);
   const [invokedNs, returnedNs] = [time(fields, 'invokedNs'), time(fields, 'returnedNs')];
@@ -162,7 +182,7 @@ function operationOf(fields: Fields): Operation {
     id: integer(fields, 'id', 0),
     client: text(fields, 'client'),
     call,
-    uid: parseUid(text(fields, 'uid')),
+    ...uidOrKeyOf(fields),
     count: call === 'next' ? integer(fields, 'count', 1) : 0,
     invokedNs,
     returnedNs,
@@ -171,7 +191,13 @@ function operationOf(fields: Fields): Operation {
   return call === 'advance' ? { ...operation, to: parseSeq(number(fields, 'to')) } : operation;
 }
 
-function outcomeOf(fields: Fields, call: Operation['call']): Outcome {
+function uidOrKeyOf(fields: Fields): { readonly uid: bigint } | { readonly key: string } {
+  if (fields['key'] === undefined) return { uid: parseUid(text(fields, 'uid')) };
+  if (fields['uid'] !== undefined) throw invalid('an operation must have a uid or a key, got both');
+  return { key: text(fields, 'key') };
+}
+
+function outcomeOf(fields: Fields, call: AnyOperation['call']): Outcome {
   const { type } = fields;
   if (type === 'refused' || type === 'unknown') return { type, error: text(fields, 'error') };
   if (type === 'numbers' && call === 'next') return { type, first: number(fields, 'first'), last: number(fields, 'last') };

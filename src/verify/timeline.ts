@@ -1,4 +1,4 @@
-import { type Fault, type Operation, operationToLine, type Violation } from './history.js';
+import { type AnyOperation, counterOf, type Fault, headlineOf, operationToLine, type Violation } from './history.js';
 
 /** The maximum number of violations drawn. The rest are only counted. */
 const DRAWN_MAX = 5;
@@ -18,7 +18,7 @@ const LABEL_EVERY = 4;
 
 /** An operation drawn as a bar across the zero-based columns [from, to]. */
 interface Bar {
-  readonly operation: Operation;
+  readonly operation: AnyOperation;
   readonly row: number;
   readonly from: number;
   readonly to: number;
@@ -42,18 +42,18 @@ interface TimelineWindow {
   readonly columns: readonly number[];
   /** The client of each row. Concurrent calls of one client get separate rows. */
   readonly rows: readonly string[];
-  /** Operations of the uid that are not drawn. */
+  /** Operations of the counter that are not drawn. */
   readonly leftOutCount: number;
 }
 
 /**
- * Renders violations as a self-contained HTML page. Each timeline shows the surrounding operations of the uid with one
- * row per client, the conflicting pair in red, and the injected faults in the background.
+ * Renders violations as a self-contained HTML page. Each timeline shows the surrounding operations of the counter with
+ * one row per client, the conflicting pair in red, and the injected faults in the background.
  */
 export function timelineHtml(options: {
   readonly title: string;
   readonly violations: readonly Violation[];
-  readonly operations: readonly Operation[];
+  readonly operations: readonly AnyOperation[];
   readonly faults: readonly Fault[];
 }): string {
   const { title, violations, operations, faults } = options;
@@ -70,10 +70,10 @@ export function timelineHtml(options: {
 </head>
 <body>
 <h1>${escaped(title)}</h1>
-<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; only the uid of the violation is drawn, because uids are independent.
+<p>${violations.length} violations in ${operations.length} operations. Columns are moments in order, not to scale; only the counter of the violation is drawn, because counters are independent.
 Hover over a bar for its call and its outcome.</p>
 <p class="key">${LEGEND}</p>
-<ol>${drawn.map(({ kind, uid, why }, index) => `<li><a href="#v${index + 1}-operation">${escaped(`${kind}: uid ${uid}: ${why}`)}</a></li>`).join('')}</ol>
+<ol>${drawn.map((violation, index) => `<li><a href="#v${index + 1}-operation">${escaped(headlineOf(violation))}</a></li>`).join('')}</ol>
 ${more}
 ${sections.join('\n')}
 <script>document.getElementById(location.hash.slice(1) || 'v1-operation')?.scrollIntoView({ block: 'center', inline: 'center' });</script>
@@ -107,12 +107,13 @@ const LEGEND = (
   .map(([colour, meaning]) => `<span style="background:${colour}">${meaning}</span>`)
   .join('');
 
-function section({ kind, uid, why, earlier, operation }: Violation, number: number, window: TimelineWindow): string {
+function section(violation: Violation, number: number, window: TimelineWindow): string {
+  const { earlier, operation } = violation;
   const pair = [...(earlier === undefined ? [] : [earlier]), operation].map((one) => escaped(operationToLine(one))).join('\n');
   const jump = earlier === undefined ? '' : ` &middot; <a href="#v${number}-earlier">what it contradicts</a>`;
   const faults = window.bands.map(({ fault }) => `<li>${escaped(`${timesOf(fault.fromNs, fault.toNs)}: ${fault.fault}`)}</li>`).join('');
   return `<section id="v${number}">
-<h2>${number}. ${escaped(`${kind}: uid ${uid}: ${why}`)}</h2>
+<h2>${number}. ${escaped(headlineOf(violation))}</h2>
 <pre>${pair}</pre>
 <p><a href="#v${number}-operation">the violation</a>${jump} &middot; ${window.bars.length} operations drawn, ${window.leftOutCount} further away left out</p>
 <div class="frame">${drawing(number, window)}</div>
@@ -150,19 +151,20 @@ function barOf(number: number, { operation, row, from, to, role }: Bar): string 
   );
 }
 
-function labelOf({ call, outcome }: Operation): string {
+function labelOf({ call, outcome }: AnyOperation): string {
   if (outcome.type === 'numbers') return outcome.first === outcome.last ? `${outcome.last}` : `${outcome.first}..${outcome.last}`;
   if (outcome.type === 'value') return `${call === 'advance' ? '^' : outcome.exact ? '=' : '<='}${outcome.seq}`;
   return outcome.type === 'unknown' ? '?' : 'x';
 }
 
-function tooltipOf(operation: Operation): string {
-  const { id, client, call, uid, count, to, outcome, invokedNs, returnedNs } = operation;
-  const asked = call === 'next' ? `next(${uid}, ${count})` : call === 'advance' ? `advance(${uid}, ${to})` : `current(${uid})`;
+function tooltipOf(operation: AnyOperation): string {
+  const { id, client, call, uid, key, count, to, outcome, invokedNs, returnedNs } = operation;
+  const counter = key === undefined ? uid : JSON.stringify(key);
+  const asked = call === 'next' ? `next(${counter}, ${count})` : call === 'advance' ? `advance(${counter}, ${to})` : `current(${counter})`;
   return `#${id} ${client}: ${asked}\n${answerOf(outcome)}\n${timesOf(invokedNs, returnedNs)}`;
 }
 
-function answerOf(outcome: Operation['outcome']): string {
+function answerOf(outcome: AnyOperation['outcome']): string {
   if (outcome.type === 'numbers') return `numbers ${outcome.first}..${outcome.last}`;
   if (outcome.type === 'value') return `value ${outcome.seq}, exact: ${outcome.exact}`;
   return `${outcome.type}: ${outcome.error.slice(0, ERROR_MAX)}`;
@@ -191,9 +193,9 @@ function escaped(text: string): string {
   return text.replaceAll(/[&<>"']/g, (character) => ENTITIES[character] ?? '');
 }
 
-export function windowOf(violation: Violation, operations: readonly Operation[], faults: readonly Fault[]): TimelineWindow {
-  const ofUid = operations.filter(({ uid }) => uid === violation.uid);
-  const drawn = nearest(ofUid, violation);
+export function windowOf(violation: Violation, operations: readonly AnyOperation[], faults: readonly Fault[]): TimelineWindow {
+  const ofCounter = operations.filter((operation) => counterOf(operation) === counterOf(violation.operation));
+  const drawn = nearest(ofCounter, violation);
   const columns = [...new Set(drawn.flatMap(({ invokedNs, returnedNs }) => [invokedNs, returnedNs]))].sort((one, other) => one - other);
   const columnOf = new Map(columns.map((time, column) => [time, column]));
   const rows: string[] = [];
@@ -205,20 +207,20 @@ export function windowOf(violation: Violation, operations: readonly Operation[],
     freeFrom[row] = Math.max(to, from + 1);
     return { operation, row, from, to, role: roleOf(operation, violation) };
   });
-  return { ...sortRows(bars, rows), bands: bandsOf(faults, columns), columns, leftOutCount: ofUid.length - drawn.length };
+  return { ...sortRows(bars, rows), bands: bandsOf(faults, columns), columns, leftOutCount: ofCounter.length - drawn.length };
 }
 
-function roleOf(operation: Operation, violation: Violation): Bar['role'] {
+function roleOf(operation: AnyOperation, violation: Violation): Bar['role'] {
   if (operation === violation.operation) return 'operation';
   return operation === violation.earlier ? 'earlier' : undefined;
 }
 
 /** Returns the conflicting pair and the operations closest to it in time, sorted by invocation. */
-function nearest(ofUid: readonly Operation[], { operation, earlier }: Violation): readonly Operation[] {
+function nearest(ofCounter: readonly AnyOperation[], { operation, earlier }: Violation): readonly AnyOperation[] {
   const centres = [operation, ...(earlier === undefined ? [] : [earlier])];
-  const distance = ({ invokedNs, returnedNs }: Operation): number =>
+  const distance = ({ invokedNs, returnedNs }: AnyOperation): number =>
     Math.min(...centres.map((centre) => Math.max(0, invokedNs - centre.returnedNs, centre.invokedNs - returnedNs)));
-  const others = ofUid.filter((one) => !centres.includes(one)).map((one) => ({ one, away: distance(one) }));
+  const others = ofCounter.filter((one) => !centres.includes(one)).map((one) => ({ one, away: distance(one) }));
   others.sort((one, other) => one.away - other.away);
   const chosen = [...centres, ...others.slice(0, OPERATIONS_MAX - centres.length).map(({ one }) => one)];
   return chosen.sort((one, other) => one.invokedNs - other.invokedNs);

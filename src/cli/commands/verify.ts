@@ -63,7 +63,8 @@ function bodyOf({ operations, faults, cutOffLine }: RecordedHistory, { violation
   return {
     verdict: isValid ? 'OK' : 'VIOLATED',
     operationCount: operations.length,
-    uidCount: new Set(operations.map(({ uid }) => uid)).size,
+    uidCount: new Set(operations.flatMap(({ uid }) => uid ?? [])).size,
+    keyCount: new Set(operations.flatMap(({ key }) => key ?? [])).size,
     answeredCount,
     unknownCount,
     faultCount: faults.length,
@@ -76,8 +77,9 @@ function bodyOf({ operations, faults, cutOffLine }: RecordedHistory, { violation
 type Body = ReturnType<typeof bodyOf> & { readonly timeline: string | undefined };
 
 function tableOf(body: Body, violations: readonly Violation[]): string {
-  const { verdict, operationCount, uidCount, answeredCount, unknownCount, violationCounts, timeline } = body;
-  const lines = [`${verdict}: operations ${operationCount}, uids ${uidCount}, answered ${answeredCount}, unknown outcomes ${unknownCount}`];
+  const { verdict, operationCount, uidCount, keyCount, answeredCount, unknownCount, violationCounts, timeline } = body;
+  const counters = keyCount === 0 ? `uids ${uidCount}` : `uids ${uidCount}, keys ${keyCount}`;
+  const lines = [`${verdict}: operations ${operationCount}, ${counters}, answered ${answeredCount}, unknown outcomes ${unknownCount}`];
   if (violations.length > 0) lines.push(countsLine(violationCounts), showViolations(violations, TABLE_MAX));
   if (timeline !== undefined) lines.push(`timeline: ${timeline}`);
   return `${lines.join('\n')}\n`;

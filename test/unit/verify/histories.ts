@@ -1,4 +1,4 @@
-import type { Operation, Outcome } from '../../../src/verify/history.js';
+import type { KeyOperation, Operation, Outcome } from '../../../src/verify/history.js';
 import type { SeededRandom } from '../seeded-random.js';
 
 /** `at`: invoked and returned. */
@@ -85,6 +85,11 @@ export function current(at: At, seq: bigint): Operation {
 
 export function exact(at: At, seq: bigint): Operation {
   return operation(at, 'current', 0, { type: 'value', seq, exact: true });
+}
+
+/** The same call and outcome, for a key. */
+export function forKey(key: string, { uid: _uid, ...call }: Operation): KeyOperation {
+  return { ...call, key };
 }
 
 function operation([invokedNs, returnedNs]: At, call: Operation['call'], count: number, outcome: Outcome): Operation {
