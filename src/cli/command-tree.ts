@@ -216,11 +216,19 @@ type CommandPath = readonly string[];
 
 /** Finds the first noun and its subcommand in a command line, which may begin with flags. */
 export function pathOf(args: readonly string[]): CommandPath {
-  const at = args.findIndex((arg) => Object.hasOwn(COMMANDS, arg));
+  const at = args.findIndex((arg, index) => Object.hasOwn(COMMANDS, arg) && !mayTakeValue(args[index - 1]));
   const group = args[at];
   if (group === undefined) return [];
-  const command = args.slice(at + 1).find((arg) => COMMANDS[group]?.includes(arg));
+  const rest = args.slice(at + 1);
+  const isCommand = (arg: string): boolean => COMMANDS[group]?.includes(arg) === true;
+  // A noun may have boolean flags of its own, so a word after a flag is the subcommand if no other word is.
+  const command = rest.find((arg, index) => isCommand(arg) && !mayTakeValue(rest[index - 1])) ?? rest.find(isCommand);
   return command === undefined ? [group] : [group, command];
+}
+
+/** Whether the next word may be this flag's value. Before the noun, only the global flags are known to be boolean. */
+function mayTakeValue(arg = ''): boolean {
+  return /^--?[a-z][^=]*$/i.test(arg) && !/^--(?:help|version|quiet|verbose|debug|no-.+)$/.test(arg);
 }
 
 /** Whether the command supports `-o id`. */

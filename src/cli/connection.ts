@@ -3,6 +3,8 @@ import type { Clock } from '../base/clock.js';
 import { parseDurationMs } from '../base/duration.js';
 import { optional, SeqError, show } from '../base/errors.js';
 import { splitAddress } from '../model/address.js';
+import { parseUid, type Uid } from '../model/ids.js';
+import { parseKey } from '../model/keys.js';
 import { type Context, Settings, variableOf } from './contexts.js';
 import { type Format, FORMATS } from './output.js';
 
@@ -89,6 +91,12 @@ export const LONG_RUNNING_OPTIONS = {
   timeout: setting('timeout', 'Timeout for each call, not for the whole command', 'Connection:'),
 } as const satisfies Record<string, Options>;
 
+/** Options for commands that take a uid or a key. parseCounterArgs() explains the two meanings of --key. */
+export const COUNTER_OPTIONS = {
+  key: { type: 'string', describe: 'Key to use instead of a uid: any text of 1 to 512 bytes (with a uid: same as --tls-key)', requiresArg: true },
+  'tls-key': CONNECTION_OPTIONS.key,
+} as const satisfies Record<string, Options>;
+
 export const WAIT = { type: 'boolean', default: true, describe: 'Wait for the change to complete (--no-wait returns once it has started)' } as const;
 export const YES = { type: 'boolean', default: false, describe: 'Do not ask for confirmation' } as const;
 export const DRY_RUN = { type: 'boolean', default: false, describe: 'Show what would change without changing it' } as const;
@@ -116,6 +124,54 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
     ...optional('tls', tlsOf(settings, flags)),
     ...optional('calls', flags.calls),
   };
+}
+
+/** Identifies a counter, in the form in which JSON output names it. */
+export type CounterName = { readonly uid: Uid; readonly key?: undefined } | { readonly key: string; readonly uid?: undefined };
+
+export interface CounterArgs extends ConnectionArgs {
+  readonly counter: CounterName;
+}
+
+/**
+ * Resolves the counter and the connection settings. Without a uid, --key names the counter. With a uid, it names the
+ * TLS key file, as it does for all other commands. Throws INVALID_ARGUMENT.
+ */
+export function parseCounterArgs(
+  flags: ConnectionFlags & { readonly uid?: string | undefined; readonly 'tls-key'?: string | undefined },
+  timeoutDefault?: string,
+): CounterArgs {
+  const { uid, key, 'tls-key': tlsKey } = flags;
+  const connection = parseConnection({ ...flags, key: tlsKey }, timeoutDefault);
+  if (uid === undefined) {
+    if (key === undefined) throw new SeqError('INVALID_ARGUMENT', 'a uid or --key TEXT is required');
+    // A script whose uid variable is empty must not count under the name of its TLS key file.
+    if (flags.cert !== undefined && tlsKey === undefined)
+      throw new SeqError('INVALID_ARGUMENT', 'without a uid, --key names the counter: pass the private key of --cert as --tls-key');
+    return { ...connection, counter: { key: parseDecodedKey(key) } };
+  }
+  const counter = { uid: parseUidArgument(uid) };
+  if (key === undefined) return { ...connection, counter };
+  if (tlsKey !== undefined || (connection.tls === undefined && flags.ca !== ''))
+    throw new SeqError('INVALID_ARGUMENT', 'give a uid or --key, not both (as TLS files, --cert, --key and --token-file need --ca)');
+  return { ...parseConnection(flags, timeoutDefault), counter };
+}
+
+function parseUidArgument(text: string): Uid {
+  try {
+    return parseUid(text);
+  } catch (error) {
+    throw SeqError.is(error) && /\p{L}/u.test(text) ? error.with({ message: `${error.message}; for text, use --key` }) : error;
+  }
+}
+
+/**
+ * Parses a key from an argument or a file. Decoding has replaced any invalid bytes with U+FFFD, so such text may not be
+ * the key that was meant. Throws INVALID_ARGUMENT.
+ */
+export function parseDecodedKey(text: string): string {
+  if (!parseKey(text).includes('\ufffd')) return text;
+  throw new SeqError('INVALID_ARGUMENT', `a key must be well-formed UTF-8, got ${show(text)}: is it in another encoding?`);
 }
 
 /** Returns `undefined` if TLS is disabled. */

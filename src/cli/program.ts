@@ -110,7 +110,7 @@ async function parse(args: readonly string[], name: string, streams: ProgramStre
 function buildProgram(args: readonly string[], name: string, streams: ProgramStreams, choose: Choose): Argv {
   const program = yargs([...args])
     .scriptName(name)
-    .usage('$0 <command>\n\nA replicated sequence service: every uid has a 64-bit number that only ever grows.')
+    .usage('$0 <command>\n\nA replicated sequence service: every uid or key has a 64-bit number that only ever grows.')
     // Global flags come last, under their own heading.
     .group(['help', 'quiet', 'verbose', 'debug', 'version'], 'General:')
     .option('quiet', { type: 'boolean', default: false, describe: 'Print only results and errors' })
@@ -157,7 +157,7 @@ function addNoun(
 
 /** Returns the advice to print if an administrative change has an unknown outcome. */
 function unknownOutcomeAdvice(args: readonly string[]): string | undefined {
-  const lookAt = args.map((arg) => NOUNS[arg]?.lookAt).find((command) => command !== undefined);
+  const lookAt = NOUNS[pathOf(args)[0] ?? '']?.lookAt;
   return lookAt === undefined ? undefined : `whether it was done is not known; 'seqctl ${lookAt}' shows what is`;
 }
 
@@ -165,7 +165,7 @@ function unknownOutcomeAdvice(args: readonly string[]): string | undefined {
 async function usageMessage(message: string, args: readonly string[], page: () => Promise<string>): Promise<string> {
   const word = /^Unknown commands?: ([^,]+)/.exec(message)?.[1];
   if (word !== undefined) {
-    const group = args.slice(0, args.indexOf(word)).find((arg) => Object.hasOwn(COMMANDS, arg));
+    const [group] = pathOf(args.slice(0, args.indexOf(word)));
     const reason = NOT_HERE[`${group} ${word}`];
     if (reason !== undefined) return `there is no ${group} ${word}: ${reason}`;
     return unknownCommand(word, group === undefined ? Object.keys(COMMANDS) : (COMMANDS[group] ?? []));

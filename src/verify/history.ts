@@ -1,5 +1,6 @@
 import { messageOf, SeqError, show } from '../base/errors.js';
 import { parseSeq, parseUid } from '../model/ids.js';
+import { parseKey } from '../model/keys.js';
 
 /** The number of characters of an invalid line that an error message quotes. */
 const SHOWN_MAX = 60;
@@ -194,7 +195,7 @@ function operationOf(fields: Fields): AnyOperation {
 function uidOrKeyOf(fields: Fields): { readonly uid: bigint } | { readonly key: string } {
   if (fields['key'] === undefined) return { uid: parseUid(text(fields, 'uid')) };
   if (fields['uid'] !== undefined) throw invalid('an operation must have a uid or a key, got both');
-  return { key: text(fields, 'key') };
+  return { key: parseKey(fields['key']) };
 }
 
 function outcomeOf(fields: Fields, call: AnyOperation['call']): Outcome {

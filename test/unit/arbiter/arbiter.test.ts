@@ -20,6 +20,8 @@ class FakePort implements ArbiterPort {
   current: ClusterView | undefined;
   readonly decisions: (Decision & { readonly kind: 'assign' | 'planMove' })[] = [];
   readonly settled: number[] = [];
+  /** The next calls of `settleWait` fail with these. */
+  readonly settleWaitErrors: Error[] = [];
   /** At once, or when `settle` is called. */
   isSlow = false;
   /** Planned moves are through as soon as they are planned; otherwise nothing becomes of them. */
@@ -51,6 +53,8 @@ class FakePort implements ArbiterPort {
 
   settleWait(settled: { readonly leaseNumber: number }): Promise<string | undefined> {
     this.settled.push(settled.leaseNumber);
+    const error = this.settleWaitErrors.shift();
+    if (error !== undefined) return Promise.reject(error);
     if (this.current !== undefined) this.current = { ...this.current, waitMs: waitMsOf(this.current.lease) };
     return Promise.resolve(undefined);
   }
@@ -628,6 +632,15 @@ describe('arbiter', () => {
     expect(port.settled).to.deep.equal([]);
     await pass(LOOK_MS, a, b);
     expect(port.settled).to.deep.equal([1]);
+  });
+
+  it('proposes the shorter wait again, one former wait after a proposal failed', async () => {
+    begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
+    port.settleWaitErrors.push(new SeqError('RESOURCE_EXHAUSTED', 'too many proposals'));
+    await pass(WAIT_MS * 4 - 1, a, b);
+    expect(port.settled).to.deep.equal([1]);
+    await pass(LOOK_MS * 3, a, b);
+    expect(port.settled).to.deep.equal([1, 1]);
   });
 
   it('waits for a lowered lease under one leader: a new one begins anew', async () => {

@@ -215,6 +215,14 @@ describe('supervisor', function () {
 
 describe('supervisor of a child that dies now and then', () => {
   it('starts it again as soon as after its first death when it has served for long', async () => {
+    expect(await restartDelaysAfter([60_000, 60_000, 60_000])).to.deep.equal([200, 200, 200]);
+  });
+
+  it('backs off from a crash loop that begins long after the first start', async () => {
+    expect(await restartDelaysAfter([60_000, 10, 10, 10, 60_000])).to.deep.equal([200, 400, 800, 1_600, 200]);
+  });
+
+  async function restartDelaysAfter(lifetimesMs: readonly number[]): Promise<(number | undefined)[]> {
     const clock = new VirtualClock();
     const started: EventEmitter[] = [];
     const waits: (number | undefined)[] = [];
@@ -233,13 +241,14 @@ describe('supervisor of a child that dies now and then', () => {
       observe: (event) => event.type === 'gone' && waits.push(event.restartInMs),
     });
     void supervisor.startWithoutDeadline('alloc');
-    for (let deathCount = 1; deathCount <= 3; deathCount++) {
-      await clock.elapse(60_000);
+    for (const lifetimeMs of lifetimesMs) {
+      await clock.elapse(lifetimeMs);
       started.at(-1)?.emit('exit', 1, null);
-      await clock.elapse(200);
-      expect(started).to.have.length(deathCount + 1);
+      await clock.elapse(0);
+      await clock.elapse(waits.at(-1)!);
+      expect(started).to.have.length(waits.length + 1);
     }
-    expect(waits).to.deep.equal([200, 200, 200]);
     supervisor.killAll();
-  });
+    return waits;
+  }
 });

@@ -35,6 +35,8 @@ describe('a history with keys', () => {
     const { violations } = checkHistory(operations);
     expect(showViolations(violations)).to.match(/^uniqueness: key "<b>": 7 was handed out twice\n/);
     expect(windowOf(violations[0]!, operations, []).bars).to.have.lengthOf(2);
-    expect(timelineHtml({ title: 'h', violations, operations, faults: [] })).to.include('next(&quot;&lt;b&gt;&quot;, 1)').and.not.include('<b>');
+    expect(timelineHtml({ title: 'h', violations, operations, faults: [] }))
+      .to.include('next(&quot;&lt;b&gt;&quot;, 1)')
+      .and.not.include('<b>');
   });
 });

@@ -4,6 +4,7 @@ import type { Message } from '../../../../src/raft/message.js';
 import { deliverRequest, deliverResponse } from '../../../../src/rpc/codec/peer.js';
 import { raftToWire } from '../../../../src/rpc/codec/raft.js';
 import { type Hello, Lane } from '../../../../src/rpc/gen/seqsvr/v1/raft.js';
+import { expectIdle } from '../../idle.js';
 import { FaultyProxy } from '../../rpc/fixture.js';
 import { append, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, nameOf, PeerFixture, until, uuidOf } from './fixture.js';
 
@@ -296,7 +297,7 @@ describe('peer transport', function () {
       }
     });
 
-    it('when the other side does not read: what waits is bounded', async () => {
+    it('when the other side does not read: what waits is bounded, and does not count against the next connection', async () => {
       const two = fixture.peer(2, [1]);
       const door = fixture.opened(await FaultyProxy.open({ swallowed: 0, target: await two.listen() }));
       const one = fixture.peer(1, [2]);
@@ -311,6 +312,12 @@ describe('peer transport', function () {
       });
       expect(one.unreachable).to.deep.equal([2]);
       expect(one.eventsOf('peerSlow')).to.deep.equal([{ type: 'peerSlow', peerId: 2, lane: Lane.LANE_APPEND }]);
+
+      door.cut();
+      await until(() => one.eventsOf('peerUp').length === 4);
+      expect(one.transport.underWay).to.include({ peerBytes: 0 });
+      one.transport.send(append(1, 2, undefined, 7));
+      await expectIdle(() => until(() => two.received.some((message) => message.type === 'append' && message.previousIndex === 6)), one.transport);
     });
 
     it('for an id that nobody has, and a snapshot for it has failed', async () => {

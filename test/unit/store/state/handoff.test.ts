@@ -137,4 +137,27 @@ describe('state machine: incarnations that ended', () => {
     store.run({ type: 'resume', allocId: A.allocId, reason: '', atMs: 1 });
     expect(store.state.mayOwn(A)).to.equal(true);
   });
+
+  it('remembers reported deaths when the next incarnation registers', () => {
+    const store = TestReplica.with(A);
+    const newest = run('a1', 3);
+    for (const dead of [A, LATER_A]) store.run({ type: 'reportDeath', ...dead, reason: 'exit 1', atMs: 1 });
+    store.register(newest);
+    expect(store.state.alloc(A.allocId)?.dead).to.have.members([A.incarnation, LATER_A.incarnation]);
+    expect(store.register(LATER_A), 'a registration that was delayed past its death').to.include({ type: 'refused' });
+    expect(store.state.isCurrent(newest)).to.equal(true);
+  });
+
+  it('keeps a removed AllocSvr while a planned move still names it', () => {
+    const store = TestReplica.with(A, B);
+    const remove = () => store.run({ type: 'removeAlloc', allocId: B.allocId, reason: '', atMs: 1 });
+    store.assign(A, 0);
+    store.planMove(B, 0);
+    remove();
+    remove();
+    expect(store.state.alloc(B.allocId)?.state).to.equal('gone');
+    store.release(A, releaseOf(0, 1, 37n));
+    remove();
+    expect(store.state.alloc(B.allocId)).to.equal(undefined);
+  });
 });

@@ -1,0 +1,26 @@
+import { expect } from 'chai';
+import { pathOf } from '../../../src/cli/command-tree.js';
+import { chooseCommand } from '../../../src/cli/program.js';
+import { processTerminal } from '../../../src/cli/terminal.js';
+
+describe('pathOf', () => {
+  for (const [line, path] of [
+    ['--context dev member list -o id', 'member list'],
+    ['--context=dev member list', 'member list'],
+    ['member --context add list', 'member list'],
+    ['member --yes remove 3', 'member remove'],
+    ['seq --key tail next', 'seq next'],
+    ['--quiet dev', 'dev'],
+    ['--no-debug start', 'start'],
+    ['--help lease set', 'lease set'],
+    ['--context dev', ''],
+  ] as const) {
+    it(`finds '${path}' in '${line}'`, () => expect(pathOf(line.split(' ')).join(' ')).to.equal(path));
+  }
+
+  it('lets a list print ids in a context that is named like a command', async function () {
+    this.timeout(20_000);
+    const streams = { output: { out: () => undefined, talk: () => undefined }, terminal: processTerminal };
+    expect(await chooseCommand(['--context', 'dev', 'member', 'list', '-o', 'id'], 'seqctl', streams)).to.be.a('function');
+  });
+});
