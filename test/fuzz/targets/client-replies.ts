@@ -25,7 +25,19 @@ const ANSWERS = { next: 'OpsReply', nextMany: 'OpsReply', current: 'OpsReply', a
 const ERROR = 64;
 const COUNT = 3;
 const SCOPE: AttemptScope = { stopError: undefined, signal: new Canceller(), attempt: () => ({ timeoutMs: 100, signal: new Canceller() }) };
-const NO_REPLY = { places: [], epoch: 0n, epochs: [], seqs: [], inexact: [], errors: [], routing: undefined, routingDelta: undefined };
+const NO_REPLY = {
+  places: [],
+  epoch: 0n,
+  epochs: [],
+  seqs: [],
+  inexact: [],
+  kinds: [],
+  durationsMs: [],
+  stables: [],
+  errors: [],
+  routing: undefined,
+  routingDelta: undefined,
+};
 const NUMBERS = ['1', '3', '4', '6', '7', '9', '10', '12', '0', '9223372036854775807', '9223372036854775808'];
 const WORDS: Words = {
   seqs: NUMBERS,
