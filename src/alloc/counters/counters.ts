@@ -1,27 +1,26 @@
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
-import { type CounterPage, decodePage, digestOf, encodePage, hashPage, NARROW_MAX, slotCountOf, SLOTS_PER_PAGE, widened } from './page.js';
+import { type Distance, HotCounters, SlotWords } from './hot-counters.js';
+import {
+  type CounterPage,
+  type CounterVisitor,
+  decodePage,
+  digestOf,
+  encodePage,
+  hashPage,
+  isSparsePage,
+  KEY_PAGES,
+  NARROW_MAX,
+  type PageFormat,
+  SLOTS_PER_PAGE,
+  UID_PAGES,
+} from './page.js';
 
-/**
- * Page memory doubles until it holds 1/8 of the section's pages and then grows to full size, because outgrown buffers
- * fragment the heap.
- */
-const FULL_SIZE_DIVISOR = 8;
+export type { HotCounters };
+
 /** The largest step of one advance. It equals the largest step of one raise. */
 export const ADVANCE_MAX = 2n ** 40n;
-
-const PAGE_BITS = Math.log2(SLOTS_PER_PAGE);
-/** Page kinds. NARROW and HASHED pages have 4-byte counters, HASHED with a valid cached hash. See also OtherPage. */
-const UNTOUCHED = 0;
-const NARROW = 1;
-const HASHED = 2;
-const OTHER = 3;
-/** Masks the kind in a page table entry. */
-const KIND = 3;
-
-/** How far a counter is above the section's default. A negative distance means "none". */
-type Distance = number;
 
 /** The last number handed out for one uid. */
 export interface CurrentSeq {
@@ -35,13 +34,15 @@ export interface CurrentSeq {
 export interface CounterPages {
   /** The curSeq of every untouched uid. */
   readonly defaultSeq: Seq;
+  /** Whether the pages are KEY_PAGES. By default they are UID_PAGES. */
+  readonly isKeySection?: boolean;
   /** The touched pages, in order. */
   touchedPages(): Iterable<number>;
   copyPage(page: number): CounterPage;
 }
 
 /** A view of live counters for copying them to a successor. */
-export type CountersView = Pick<SectionCounters, 'defaultSeq' | 'uidCount' | 'trueMax' | 'touchedPages' | 'copyPage' | 'hashOf'>;
+export type CountersView = Pick<SectionCounters, 'defaultSeq' | 'isKeySection' | 'uidCount' | 'trueMax' | 'touchedPages' | 'copyPage' | 'hashOf'>;
 
 /** The final, immutable counters of an epoch. */
 export interface SealedCounters extends CounterPages {
@@ -55,26 +56,26 @@ export interface SealedCounters extends CounterPages {
   hashOf(page: number): Uint8Array;
 }
 
-/** A page outside HotCounters.words. It is either installed but not decoded yet, or has a counter beyond 4 bytes. */
-type OtherPage = { readonly type: 'installed'; readonly bytes: Uint8Array } | { readonly type: 'wide'; readonly distances: BigUint64Array };
-
 /**
  * The curSeq of each uid of one section in one epoch, and their shared maxSeq. Pure and in memory only.
  *
  * An untouched uid uses no memory, because its curSeq is the default. The default is `base`, which is at or above every
  * number of earlier epochs. After a handoff it is the default of the previous owner's counters.
  * Invariant: default <= curSeq of every uid <= trueMax <= maxSeq, and maxSeq is committed.
+ *
+ * A page is the unit of a handoff here. It covers one or several memory pages of HotCounters.
  */
 export class SectionCounters {
-  /** Holds the page table and the 4-byte pages. It grows on demand, so a sparse section is small and opens quickly. */
+  /** The low 32 bits of each distance. All other memory is allocated on demand, so that a section opens cheaply. */
   readonly hot: HotCounters;
   readonly #defaultSeq: Seq;
-  /** The length of hot.words that the page table and the pages occupy. */
-  #usedLength = 0;
-  readonly #others = new Map<number, OtherPage>();
-  /** Cached page hashes. The hash of a 4-byte page is valid only while the page's kind is HASHED. */
-  readonly #hashes = new Map<number, Uint8Array>();
-  #pageCount = 0;
+  readonly #format: PageFormat;
+  /** The high 32 bits of the distances that have any. */
+  #high: SlotWords | undefined;
+  /** Installed pages that are decoded on first use, so that unused pages add no time to a handoff. */
+  #encoded: Map<number, Uint8Array> | undefined;
+  /** Cached page hashes. A hash is valid only while none of its memory pages has changed. */
+  #hashes: Map<number, Uint8Array> | undefined;
   #maxSeq: Seq;
   #trueMax: Seq;
 
@@ -87,9 +88,12 @@ export class SectionCounters {
     readonly base: Seq;
     readonly maxSeq: Seq;
     readonly epoch?: Epoch;
+    readonly isKeySection?: boolean | undefined;
     readonly installed?: CounterPages | undefined;
   }) {
-    const { uidCount, epoch = 0, installed } = options;
+    const { uidCount, epoch = 0, installed, isKeySection = false } = options;
+    assert(installed === undefined || (installed.isKeySection ?? false) === isKeySection, 'installed pages have the format of their section');
+    this.#format = isKeySection ? KEY_PAGES : UID_PAGES;
     assert(options.base <= options.maxSeq, 'base <= maxSeq');
     this.#maxSeq = options.maxSeq;
     this.#trueMax = options.base;
@@ -123,9 +127,13 @@ export class SectionCounters {
     return this.hot.uidCount;
   }
 
-  /** Number of uids held in memory, counted in whole pages. */
+  get isKeySection(): boolean {
+    return this.#format === KEY_PAGES;
+  }
+
+  /** Number of uids held in memory. A page that is dense or not decoded yet counts in full. */
   get residentUidCount(): number {
-    return this.#pageCount * SLOTS_PER_PAGE;
+    return this.hot.residentCount + (this.#encoded?.size ?? 0) * this.#format.slotsPerPage;
   }
 
   /**
@@ -191,16 +199,17 @@ export class SectionCounters {
 
   /** The touched pages, in order. */
   *touchedPages(): Generator<number> {
-    for (let page = 0; page < this.#pagesMax; page++) if (this.#kindOf(page) !== UNTOUCHED) yield page;
+    const pageCount = Math.ceil(this.uidCount / this.#format.slotsPerPage);
+    for (let page = 0; page < pageCount; page++) if (this.#isTouched(page)) yield page;
   }
 
   /** Encodes the current state of a touched page. */
   copyPage(page: number): CounterPage {
-    const bytes = this.#bytesOf(page);
+    assert(this.#isTouched(page), 'only a touched page is copied');
+    const bytes = this.#encoded?.get(page) ?? encodePage({ forEach: (visit) => this.#visitPage(page, visit) }, this.#format);
     // The hash is kept until the next write, so that sealing after a copy hashes only what changed meanwhile.
     const hash = this.#cachedHashOf(page) ?? hashPage(bytes);
-    this.#hashes.set(page, hash);
-    if (this.#kindOf(page) === NARROW) this.#setKind(page, HASHED);
+    this.#cacheHash(page, hash);
     return { bytes, hash };
   }
 
@@ -209,47 +218,65 @@ export class SectionCounters {
     return this.#cachedHashOf(page) ?? this.copyPage(page).hash;
   }
 
-  #cachedHashOf(page: number): Uint8Array | undefined {
-    return this.#kindOf(page) === NARROW ? undefined : this.#hashes.get(page);
-  }
-
   /** SHA-256 of the counters as 64 hex digits, or `undefined` if no page was touched and trueMax alone suffices. */
   digest(): string | undefined {
-    if (this.#pageCount === 0) return undefined;
+    if (this.residentUidCount === 0) return undefined;
     const { defaultSeq, uidCount } = this;
-    return digestOf({ defaultSeq, uidCount, hashes: this.#hashesInOrder() });
+    return digestOf({ defaultSeq, uidCount, hashes: this.#hashesInOrder() }, this.#format);
   }
 
   *#hashesInOrder(): Generator<readonly [number, Uint8Array]> {
     for (const page of this.touchedPages()) yield [page, this.hashOf(page)];
   }
 
-  #bytesOf(page: number): Uint8Array {
-    assert(this.#kindOf(page) !== UNTOUCHED, 'only a touched page is copied');
-    const other = this.#others.get(page);
-    return other?.type === 'installed' ? other.bytes : encodePage(other?.distances ?? this.#narrow(page));
+  #cachedHashOf(page: number): Uint8Array | undefined {
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) if (this.hot.isChanged(at)) return undefined;
+    return this.#hashes?.get(page);
   }
 
+  #cacheHash(page: number, hash: Uint8Array): void {
+    this.#hashes ??= new Map();
+    this.#hashes.set(page, hash);
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) this.hot.markHashed(at);
+  }
+
+  #isTouched(page: number): boolean {
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) if (this.hot.isTouched(at)) return true;
+    return this.#encoded?.has(page) ?? false;
+  }
+
+  #visitPage(page: number, visit: CounterVisitor): void {
+    const firstSlot = page * this.#format.slotsPerPage;
+    const narrow = (slot: number, low: number): void => visit(low, slot - firstSlot);
+    const wide = (slot: number): void => visit(this.#distanceAt(slot), slot - firstSlot);
+    for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) this.hot.visitPage(at, this.hot.isWide(at) ? wide : narrow);
+  }
+
+  /** Returns the first memory page of a page, or the number of memory pages if the section ends before it. */
+  #startOf(page: number): number {
+    return Math.min(this.hot.pageCount, (page * this.#format.slotsPerPage) / SLOTS_PER_PAGE);
+  }
+
+  /** Decodes the slot's page if necessary. Call it BEFORE writing to the slot. */
   #curSeqAt(slot: Slot): Seq {
     assert(slot >= 0 && slot < this.uidCount, 'the slot lies within its section');
-    const page = slot >>> PAGE_BITS;
-    if (this.#kindOf(page) === UNTOUCHED) return this.#defaultSeq;
-    const distances = this.#wideAt(page) ?? this.#narrow(page);
-    return (this.#defaultSeq + BigInt(distances[slot & (SLOTS_PER_PAGE - 1)] ?? 0)) as Seq;
+    const page = Math.floor(slot / this.#format.slotsPerPage);
+    if (this.#encoded?.has(page) === true) {
+      const { bytes, hash } = this.copyPage(page);
+      this.#encoded.delete(page);
+      this.#decode(page, bytes);
+      this.#cacheHash(page, hash);
+    }
+    return (this.#defaultSeq + this.#distanceAt(slot)) as Seq;
+  }
+
+  #distanceAt(slot: number): bigint {
+    const low = BigInt(this.hot.get(slot));
+    return this.#high === undefined ? low : (BigInt(this.#high.get(slot)) << 32n) + low;
   }
 
   #write(slot: Slot, seq: Seq): void {
-    const page = slot >>> PAGE_BITS;
-    const at = slot & (SLOTS_PER_PAGE - 1);
-    const distance = seq - this.#defaultSeq;
-    if (this.#kindOf(page) === UNTOUCHED) {
-      this.#touch(1);
-      this.#allocatePage(page, NARROW);
-    }
-    const wide = this.#wideAt(page) ?? (distance > NARROW_MAX ? this.#widen(page) : undefined);
-    if (wide === undefined) this.#narrow(page)[at] = Number(distance);
-    else wide[at] = distance;
-    this.#invalidateHash(page);
+    this.#setDistance(slot, seq - this.#defaultSeq);
     if (seq > this.trueMax) {
       this.#trueMax = seq;
       this.hot.top = this.#distanceOf(seq);
@@ -257,89 +284,28 @@ export class SectionCounters {
     assert(this.#trueMax <= this.#maxSeq, 'curSeq <= maxSeq in memory <= maxSeq committed by Raft');
   }
 
-  #invalidateHash(page: number): void {
-    this.#hashes.delete(page);
-    if (this.#kindOf(page) === HASHED) this.#setKind(page, NARROW);
-  }
-
-  #kindOf(page: number): number {
-    return (this.hot.words[page] ?? UNTOUCHED) & KIND;
-  }
-
-  #setKind(page: number, kind: number): void {
-    this.hot.words[page] = ((this.hot.words[page] ?? 0) & ~KIND) + kind;
-  }
-
-  /**
-   * Returns a page's 8-byte counters, or `undefined` if the page is in hot.words. An installed page is decoded here, on
-   * first use, so that unused pages add no time to a handoff.
-   */
-  #wideAt(page: number): BigUint64Array | undefined {
-    if (this.#kindOf(page) !== OTHER) return undefined;
-    const other = this.#others.get(page);
-    if (other?.type !== 'installed') return other?.distances;
-    this.#allocatePage(page, OTHER);
-    const distances = decodePage(other.bytes, this.#narrow(page));
-    if (distances instanceof BigUint64Array) {
-      this.#others.set(page, { type: 'wide', distances });
-      return distances;
-    }
-    this.#others.delete(page);
-    this.#setKind(page, this.#hashes.has(page) ? HASHED : NARROW);
-    return undefined;
-  }
-
-  #widen(page: number): BigUint64Array {
-    const distances = widened(this.#narrow(page));
-    this.#others.set(page, { type: 'wide', distances });
-    this.#setKind(page, OTHER);
-    return distances;
+  /** A distance only grows, so high bits never have to be cleared. */
+  #setDistance(slot: number, distance: number | bigint): void {
+    if (distance <= NARROW_MAX) return this.hot.set(slot, Number(distance));
+    this.hot.set(slot, Number(BigInt(distance) & 0xffff_ffffn));
+    this.hot.markWide(Math.floor(slot / SLOTS_PER_PAGE));
+    this.#high ??= new SlotWords(this.uidCount);
+    this.#high.set(slot, Number(BigInt(distance) >> 32n));
   }
 
   #install(page: number, { bytes, hash }: CounterPage): void {
-    this.#touch(0);
-    this.#setKind(page, OTHER);
-    this.#others.set(page, { type: 'installed', bytes });
-    this.#hashes.set(page, hash);
+    // The hash of a sparse page is dropped, because it can take more memory than the counters.
+    if (isSparsePage(bytes, this.#format)) return this.#decode(page, bytes);
+    this.#encoded ??= new Map();
+    this.#encoded.set(page, bytes);
+    this.#cacheHash(page, hash);
   }
 
-  /** How many pages the section can have. */
-  get #pagesMax(): number {
-    return Math.ceil(this.uidCount / SLOTS_PER_PAGE);
-  }
-
-  /** The length of the page table in hot.words, rounded up so that each page starts at a multiple of 4. */
-  get #pageTableLength(): number {
-    return Math.ceil(this.#pagesMax / 4) * 4;
-  }
-
-  /** Counts a new page. The first page allocates the page table and room for `capacity` pages, so opening is cheap. */
-  #touch(capacity: 0 | 1): void {
-    if (this.#pageCount === 0) {
-      this.#usedLength = this.#pageTableLength;
-      this.hot.words = new Uint32Array(this.#usedLength + capacity * SLOTS_PER_PAGE);
-    }
-    this.#pageCount += 1;
-  }
-
-  /** Allocates a zeroed part of hot.words for the page. Call once per page, because the space is never freed. */
-  #allocatePage(page: number, kind: typeof NARROW | typeof OTHER): void {
-    if (this.#usedLength === this.hot.words.length) {
-      const former = this.hot.words;
-      const pageCount = (former.length - this.#pageTableLength) / SLOTS_PER_PAGE;
-      const isWhole = pageCount * FULL_SIZE_DIVISOR >= this.#pagesMax;
-      const capacity = isWhole ? this.#pagesMax : Math.max(1, pageCount * 2);
-      this.hot.words = new Uint32Array(this.#pageTableLength + capacity * SLOTS_PER_PAGE);
-      this.hot.words.set(former);
-    }
-    this.hot.words[page] = this.#usedLength + kind;
-    this.#usedLength += SLOTS_PER_PAGE;
-  }
-
-  /** Returns the page's part of hot.words, trimmed to the section's last slot. */
-  #narrow(page: number): Uint32Array {
-    const from = (this.hot.words[page] ?? 0) & ~KIND;
-    return this.hot.words.subarray(from, from + slotCountOf({ uidCount: this.uidCount, page }));
+  #decode(page: number, bytes: Uint8Array): void {
+    const firstSlot = page * this.#format.slotsPerPage;
+    // An empty page is part of the digest, so it must stay touched.
+    if (bytes.length === 0) this.hot.set(firstSlot, 0);
+    decodePage(bytes, (distance, slot) => this.#setDistance(firstSlot + slot, distance), this.#format);
   }
 
   /** Returns Infinity if the distance is not a safe integer. */
@@ -349,92 +315,14 @@ export class SectionCounters {
   }
 }
 
-/**
- * Everything that the fast path needs from one section, in one object and one buffer. With thousands of sections, each
- * further pointer is a cache miss that costs more than all the arithmetic. SectionCounters maintains the counters, and
- * SectionAllocator maintains the limit.
- */
-export class HotCounters {
-  /**
-   * The page table followed by the 4-byte pages; empty until the first write. A table entry holds the page's offset (a
-   * multiple of 4) plus its kind in the two lowest bits. A page holds the Distance of each slot.
-   */
-  words = new Uint32Array(0);
-  /** The last number that take() may hand out, at most maxSeq. -1 sends every call to the slow path. */
-  limit: Distance = -1;
-  /** The highest number handed out for any uid, or Infinity if that distance is not a safe integer. */
-  top: Distance;
-  /** Set when take() has moved `top` and SectionCounters has not updated trueMax yet. */
-  isTopAhead = false;
-  /** Number of successful take() calls. */
-  takenCount = 0;
-  readonly uidCount: number;
-  /** The owner's epoch, or 0 if the counters do not serve frames. */
-  readonly epoch: Epoch | 0;
-  /** The default as two 32-bit parts. */
-  readonly defaultLow: number;
-  readonly defaultHigh: number;
-
-  constructor(options: { readonly uidCount: number; readonly epoch: Epoch | 0; readonly defaultSeq: Seq; readonly top: Distance }) {
-    this.top = options.top;
-    this.uidCount = options.uidCount;
-    this.epoch = options.epoch;
-    this.defaultLow = Number(options.defaultSeq & 0xffff_ffffn);
-    this.defaultHigh = Number(options.defaultSeq >> 32n);
-  }
-
-  /**
-   * Takes `count` numbers (at least 1) and returns the distance of the last. Returns -1 and takes nothing if the slow
-   * path is needed: the page has no 4-byte counters, the counter is below `floor`, or `limit` would be exceeded.
-   */
-  take(slot: Slot, count: number, floor: Distance): Distance {
-    // The unsigned shift makes a negative slot fail this bounds check too.
-    if (slot >>> 0 >= this.uidCount) return -1;
-    const { words } = this;
-    const page = slot >>> PAGE_BITS;
-    const entry = words[page] ?? UNTOUCHED;
-    const kind = entry & KIND;
-    if (kind !== NARROW && kind !== HASHED) return -1;
-    const at = entry - kind + (slot & (SLOTS_PER_PAGE - 1));
-    const current = words[at] ?? 0;
-    const last = current + count;
-    if (current < floor || last > this.limit) return -1;
-    words[at] = last;
-    if (last > this.top) {
-      this.top = last;
-      this.isTopAhead = true;
-    }
-    // The write invalidates the page's hash.
-    if (kind === HASHED) words[page] = entry - HASHED + NARROW;
-    this.takenCount += 1;
-    return last;
-  }
-
-  /** Reads the memory that take() will read, to load it into the CPU cache. Safe for any `slot`. */
-  peek(slot: Slot): number {
-    const { words } = this;
-    const entry = words[slot >>> PAGE_BITS] ?? UNTOUCHED;
-    return words[(entry & ~KIND) + (slot & (SLOTS_PER_PAGE - 1))] ?? 0;
-  }
-
-  /** Returns the distance of the last number handed out, or -1 if there is none or the slow path is needed. */
-  current(slot: Slot, floor: Distance): Distance {
-    if (this.limit < 0 || slot >>> 0 >= this.uidCount) return -1;
-    const { words } = this;
-    const entry = words[slot >>> PAGE_BITS] ?? UNTOUCHED;
-    const kind = entry & KIND;
-    const current = kind === NARROW || kind === HASHED ? (words[entry - kind + (slot & (SLOTS_PER_PAGE - 1))] ?? 0) : 0;
-    return current === 0 || current < floor ? -1 : current;
-  }
-}
-
 /** Wraps the counters without copying them, so their allocator must already be sealed. */
 export function sealedFrom(section: SectionId, epoch: Epoch, counters: SectionCounters): SealedCounters {
-  const { defaultSeq, uidCount, trueMax } = counters;
+  const { defaultSeq, isKeySection, uidCount, trueMax } = counters;
   return {
     section,
     epoch,
     defaultSeq,
+    isKeySection,
     uidCount,
     trueMax,
     digest: counters.digest(),

@@ -2,22 +2,43 @@ import { createHash } from 'node:crypto';
 import { SeqError } from '../../base/errors.js';
 import { type Seq, SEQ_MAX } from '../../model/ids.js';
 
-/** Neighbouring uids whose counters are allocated together, on the first call for any of them. */
+/** Neighbouring slots whose counters are stored together in memory. */
 export const SLOTS_PER_PAGE = 1024;
 /** 63 bits in groups of seven. */
 const VARINT_BYTES_MAX = 9;
-/** Maximum size of an encoded page. */
+/** Maximum size of an encoded page of uids. */
 export const PAGE_BYTES_MAX = SLOTS_PER_PAGE * VARINT_BYTES_MAX;
 
 /** The largest distance that 4 bytes hold. */
 export const NARROW_MAX = 2 ** 32 - 1;
 
-/** Domain separator of the digest. The hashed format is part of the protocol, so a new format needs a new string. */
-const DOMAIN = 'seqsvr counters 1';
 export const HASH_BYTES = 32;
 
-/** How far each slot's counter is above the section's default. A page uses 8 bytes a slot only if 4 are too few. */
-type Distances = Uint32Array | BigUint64Array;
+/** Receives how far a counter is above the section's default, and its slot, counted within the page. */
+export type CounterVisitor = (distance: number | bigint, slot: number) => void;
+
+/**
+ * The canonical form of counters on the wire, in files and for digests. A page lists the counters above the default in
+ * slot order, each as its distance in the shortest varint. Formats differ in how they skip the other slots.
+ */
+export interface PageFormat {
+  /** Domain separator of the digest. The hashed format is part of the protocol, so a new format needs a new string. */
+  readonly domain: string;
+  /** A multiple of SLOTS_PER_PAGE. */
+  readonly slotsPerPage: number;
+  /** 'zeros' writes a zero byte for each skipped slot. 'count' writes their number as a varint before each counter. */
+  readonly skip: 'zeros' | 'count';
+  /** The most nonzero varints that a sparse page has. See isSparsePage(). */
+  readonly sparseVarintsMax: number;
+}
+
+/** The format of uid sections, which every release understands. */
+export const UID_PAGES: PageFormat = { domain: 'seqsvr counters 1', slotsPerPage: SLOTS_PER_PAGE, skip: 'zeros', sparseVarintsMax: 32 };
+/** The format of key sections. A hash scatters keys, so that UID_PAGES would hold little but zeros. */
+export const KEY_PAGES: PageFormat = { domain: 'seqsvr key counters 1', slotsPerPage: 16 * SLOTS_PER_PAGE, skip: 'count', sparseVarintsMax: 2048 };
+
+/** Holds the largest page of any format while encodePage() runs. */
+const scratch = new Uint8Array(KEY_PAGES.slotsPerPage * (1 + VARINT_BYTES_MAX));
 
 /** An encoded page with its hash. */
 export interface CounterPage {
@@ -28,66 +49,68 @@ export interface CounterPage {
 }
 
 /** Returns how many of a section's slots are on the given page. */
-export function slotCountOf({ uidCount, page }: { readonly uidCount: number; readonly page: number }): number {
-  return Math.max(0, Math.min(SLOTS_PER_PAGE, uidCount - page * SLOTS_PER_PAGE));
+export function slotCountOf({ uidCount, page }: { readonly uidCount: number; readonly page: number }, { slotsPerPage } = UID_PAGES): number {
+  return Math.max(0, Math.min(slotsPerPage, uidCount - page * slotsPerPage));
+}
+
+/** Encodes a page. `distances` visits its counters in slot order, and may omit those at the default. */
+export function encodePage(distances: { forEach(visit: CounterVisitor): void }, format = UID_PAGES): Uint8Array {
+  const bytes = scratch;
+  const countsSkips = format.skip === 'count';
+  let at = 0;
+  let nextSlot = 0;
+  distances.forEach((distance, slot) => {
+    if (Number(distance) === 0) return;
+    if (countsSkips) at = writeNumber(bytes, at, slot - nextSlot);
+    else for (; nextSlot < slot; nextSlot++) bytes[at++] = 0;
+    at = typeof distance === 'number' ? writeNumber(bytes, at, distance) : writeBigint(bytes, at, distance);
+    nextSlot = slot + 1;
+  });
+  return bytes.slice(0, at);
+}
+
+/** Visits the counters above the default, in slot order. Throws PROTOCOL unless the page is in canonical form. */
+export function decodePage(bytes: Uint8Array, visit: CounterVisitor, format = UID_PAGES): void {
+  const reader = new VarintReader(bytes);
+  const countsSkips = format.skip === 'count';
+  for (let slot = 0; !reader.isAtEnd; slot++) {
+    slot += countsSkips ? Number(reader.next()) : reader.skipZeros();
+    const distance = reader.next();
+    if (distance === 0) throw protocolError('a page that lists a counter at its default');
+    visit(distance, slot);
+  }
 }
 
 /**
- * Encodes a page in the canonical form used on the wire, in files and for digests. Each distance, which is never
- * negative, becomes the shortest varint. Trailing zeros are omitted.
+ * Whether a checked page is best decoded as soon as it is installed. That is quick for a sparse page. Left encoded, a
+ * lone uid would keep a kilobyte, and one frame of scattered keys would have to decode every page in one turn.
  */
-export function encodePage(distances: Distances): Uint8Array {
-  const bytes = Buffer.allocUnsafe(distances.length * VARINT_BYTES_MAX);
-  let at = 0;
-  let end = 0;
-  for (let slot = 0; slot < distances.length; slot++) {
-    const distance = distances[slot] ?? 0;
-    at = typeof distance === 'number' ? writeNumber(bytes, at, distance) : writeBigint(bytes, at, distance);
-    if (Number(distance) !== 0) end = at;
+export function isSparsePage(bytes: Uint8Array, { sparseVarintsMax }: PageFormat): boolean {
+  let count = 0;
+  for (let at = 0; at < bytes.length && count <= sparseVarintsMax; at++) {
+    const byte = bytes[at] ?? 0;
+    if (byte > 0 && byte < 0x80) count += 1;
   }
-  return Uint8Array.prototype.slice.call(bytes, 0, end);
-}
-
-/** Decodes a page that has passed checkPage(), into the zeroed `narrow` if it fits. Omitted slots stay 0. */
-export function decodePage(bytes: Uint8Array, narrow: Uint32Array): Distances {
-  const reader = new VarintReader(bytes);
-  for (let slot = 0; !reader.isAtEnd; slot++) {
-    const distance = reader.next();
-    if (distance > NARROW_MAX) return decodeWide(bytes, narrow.length);
-    narrow[slot] = Number(distance);
-  }
-  return narrow;
-}
-
-/** Copies a page into 8-byte counters. */
-export function widened(narrow: Uint32Array): BigUint64Array {
-  return BigUint64Array.from(narrow, BigInt);
-}
-
-function decodeWide(bytes: Uint8Array, slotCount: number): BigUint64Array {
-  const wide = new BigUint64Array(slotCount);
-  const reader = new VarintReader(bytes);
-  for (let slot = 0; !reader.isAtEnd; slot++) wide[slot] = BigInt(reader.next());
-  return wide;
+  return count <= sparseVarintsMax;
 }
 
 /**
  * Validates an untrusted page and returns its largest distance. Throws PROTOCOL unless the page is in canonical form,
  * so that equal counters always have equal hashes.
  */
-export function checkPage(bytes: Uint8Array, slotCount: number): bigint {
-  if (bytes.length > slotCount * VARINT_BYTES_MAX) throw protocolError(`a page of ${slotCount} counters has ${bytes.length} bytes`);
+export function checkPage(bytes: Uint8Array, slotCount: number, format = UID_PAGES): bigint {
+  const slotBytesMax = VARINT_BYTES_MAX + Number(format.skip === 'count');
+  if (bytes.length > slotCount * slotBytesMax) throw protocolError(`a page of ${slotCount} counters has ${bytes.length} bytes`);
   if (bytes.length > 0 && bytes.at(-1) === 0) throw protocolError('a page that ends with a counter at its default');
-  const reader = new VarintReader(bytes);
   let count = 0;
   let largest = 0;
   let largestWide = 0n;
-  while (!reader.isAtEnd) {
-    const distance = reader.next();
-    count += 1;
+  const measure: CounterVisitor = (distance, slot) => {
+    count = slot + 1;
     if (typeof distance === 'bigint') largestWide = distance > largestWide ? distance : largestWide;
     else if (distance > largest) largest = distance;
-  }
+  };
+  decodePage(bytes, measure, format);
   if (count > slotCount) throw protocolError(`a page of ${slotCount} counters has ${count}`);
   if (largestWide > SEQ_MAX) throw protocolError(`a counter ${largestWide} above its default`);
   return largestWide > BigInt(largest) ? largestWide : BigInt(largest);
@@ -101,12 +124,15 @@ export function hashPage(bytes: Uint8Array): Uint8Array {
  * Returns the SHA-256, as 64 hex digits, of a section's default, its size, and the index and hash of each touched page.
  * That also covers exactness, because a counter above the default is exact. `hashes` must be in page order.
  */
-export function digestOf(counters: {
-  readonly defaultSeq: Seq;
-  readonly uidCount: number;
-  readonly hashes: Iterable<readonly [page: number, hash: Uint8Array]>;
-}): string {
-  const digest = createHash('sha256').update(DOMAIN);
+export function digestOf(
+  counters: {
+    readonly defaultSeq: Seq;
+    readonly uidCount: number;
+    readonly hashes: Iterable<readonly [page: number, hash: Uint8Array]>;
+  },
+  format = UID_PAGES,
+): string {
+  const digest = createHash('sha256').update(format.domain);
   const head = Buffer.alloc(12);
   head.writeBigUInt64BE(counters.defaultSeq, 0);
   head.writeUInt32BE(counters.uidCount, 8);
@@ -130,6 +156,13 @@ class VarintReader {
 
   get isAtEnd(): boolean {
     return this.#at >= this.#bytes.length;
+  }
+
+  /** Skips zeros and returns how many there were. */
+  skipZeros(): number {
+    const from = this.#at;
+    while (this.#bytes[this.#at] === 0) this.#at += 1;
+    return this.#at - from;
   }
 
   next(): number | bigint {

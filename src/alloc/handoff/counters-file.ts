@@ -107,7 +107,16 @@ function recordOf(sealed: SealedCounters): Uint8Array {
   });
   return PullResponse.encode({
     pages,
-    sealed: [{ section, epoch: BigInt(epoch), defaultSeq, trueMax, digest: digestToWire(digest) }],
+    sealed: [
+      {
+        section,
+        epoch: BigInt(epoch),
+        defaultSeq,
+        trueMax,
+        digest: digestToWire(digest),
+        keySlotCount: sealed.isKeySection === true ? sealed.uidCount : undefined,
+      },
+    ],
     refused: [],
   }).finish();
 }
@@ -123,7 +132,14 @@ function sectionsIn(content: Buffer, uidCountOf: (section: SectionId) => number)
       for (const seal of sealed) {
         const section = toSectionId(seal.section);
         const epoch = epochFromWire(seal.epoch);
-        const assembler = new CounterAssembler({ section, epoch, uidCount: uidCountOf(section) });
+        // The file is read before a table names the key slots. The digest covers the size that the record claims.
+        const { keySlotCount } = seal;
+        const assembler = new CounterAssembler({
+          section,
+          epoch,
+          uidCount: keySlotCount ?? uidCountOf(section),
+          isKeySection: keySlotCount !== undefined,
+        });
         for (const { page, counters } of pages) assembler.add({ page, bytes: counters });
         assembler.end({ epoch, defaultSeq: seqFromWire(seal.defaultSeq), trueMax: seqFromWire(seal.trueMax), digest: digestFromWire(seal.digest) });
         found.push(assembler);

@@ -12,6 +12,9 @@ import type { AllocEvent } from '../events.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
+/** Key sections are decoded as they are installed, so further ones wait for a later turn of the event loop. */
+const KEY_INSTALLS_PER_TURN_MAX = 8;
+
 interface HandoffCoordinatorOptions {
   readonly id: AllocId;
   readonly clock: Clock;
@@ -20,6 +23,8 @@ interface HandoffCoordinatorOptions {
   readonly sections: OwnedSections;
   readonly pull: PullCounters;
   readonly uidCountOf: (section: SectionId) => number;
+  /** By default every section is a uid section. */
+  readonly isKeySection?: (section: SectionId) => boolean;
   /** Seals the allocators synchronously and starts to release them. */
   readonly seal: (allocators: readonly SectionAllocator[]) => void;
   /** Keeps the counters over a clean stop without a successor. If `undefined`, uids skip numbers after such a stop. */
@@ -46,6 +51,8 @@ export class HandoffCoordinator {
   readonly #receiver: HandoffReceiver;
   #hasRestored = false;
   #isStopped = false;
+  /** Key sections installed in this turn of the event loop. */
+  #keyInstallCount = 0;
   readonly #installing = new Map<SectionId, { readonly epoch: number; readonly done: Promise<void> }>();
 
   constructor(options: HandoffCoordinatorOptions) {
@@ -67,6 +74,7 @@ export class HandoffCoordinator {
       random,
       pull,
       uidCountOf,
+      isKeySection: options.isKeySection,
       onStreamError: (address: string, error: SeqError) =>
         broken.emit((leftOutCount) => observe({ type: 'handoffBroken', address, error, leftOutCount })),
     });
@@ -137,11 +145,22 @@ export class HandoffCoordinator {
     const found = handoff.from === id ? ours : await this.#receiver.take(section, handoff, handoff.fromAddress);
     // The digest does not cover trueMax, and numbers above `base` belong to this epoch.
     const counters = found !== undefined && found.trueMax <= base ? found : undefined;
+    if (counters?.isKeySection === true) await this.#admitKeyInstall();
     if (this.#isStopped) return;
     // install() refuses if the epoch has ended or was opened meanwhile: counters must precede the first answer.
     if (!sections.install(section, epoch, counters)) return;
     const tookMs = clock.nowMs() - startMs;
     if (counters === undefined) observe({ type: 'handoffFellBack', section, epoch, from: handoff.from, tookMs });
     else observe({ type: 'handoffInstalled', section, epoch, from: handoff.from, pageCount: [...counters.touchedPages()].length, tookMs });
+  }
+
+  async #admitKeyInstall(): Promise<void> {
+    const { clock } = this.#options;
+    while (this.#keyInstallCount >= KEY_INSTALLS_PER_TURN_MAX) await new Promise<void>((resolve) => clock.defer(resolve));
+    this.#keyInstallCount += 1;
+    if (this.#keyInstallCount > 1) return;
+    clock.defer(() => {
+      this.#keyInstallCount = 0;
+    });
   }
 }

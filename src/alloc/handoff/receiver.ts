@@ -5,7 +5,7 @@ import { backoffMs, type Random } from '../../base/random.js';
 import type { Epoch, SectionId, Seq } from '../../model/ids.js';
 import type { Handoff, IncomingRange } from '../../model/window.js';
 import type { SealedCounters } from '../counters/counters.js';
-import { checkPage, type CounterPage, digestOf, hashPage, slotCountOf, SLOTS_PER_PAGE } from '../counters/page.js';
+import { checkPage, type CounterPage, digestOf, hashPage, KEY_PAGES, type PageFormat, slotCountOf, UID_PAGES } from '../counters/page.js';
 
 /** The sections of one pull are sealed together, so a smaller pull pauses each of them for less time. */
 const SECTIONS_PER_PULL = 32;
@@ -56,6 +56,8 @@ interface HandoffReceiverOptions {
   readonly pull: PullCounters;
   /** How many slots a section has. */
   readonly uidCountOf: (section: SectionId) => number;
+  /** By default every section is a uid section. */
+  readonly isKeySection?: ((section: SectionId) => boolean) | undefined;
   /** Reports a failed stream for logging. */
   readonly onStreamError: (address: string, error: SeqError) => void;
 }
@@ -221,8 +223,10 @@ export class HandoffReceiver {
 
   /** Applies `act` to the section's assembler. If `act` throws, the copy is dropped and starts again. */
   #assemble(section: SectionId, epoch: Epoch, act: (assembler: CounterAssembler) => void): void {
+    const { uidCountOf, isKeySection } = this.#options;
     const known = this.#assemblers.get(section);
-    const assembler = known?.epoch === epoch ? known : new CounterAssembler({ section, epoch, uidCount: this.#options.uidCountOf(section) });
+    const assembler =
+      known?.epoch === epoch ? known : new CounterAssembler({ section, epoch, uidCount: uidCountOf(section), isKeySection: isKeySection?.(section) });
     this.#assemblers.set(section, assembler);
     try {
       act(assembler);
@@ -252,13 +256,22 @@ export class CounterAssembler implements SealedCounters {
   readonly section: SectionId;
   readonly epoch: Epoch;
   readonly uidCount: number;
+  readonly isKeySection: boolean;
+  readonly #format: PageFormat;
   readonly #pages = new Map<number, ReceivedPage>();
   #trailer: Trailer | undefined;
 
-  constructor(options: { readonly section: SectionId; readonly epoch: Epoch; readonly uidCount: number }) {
+  constructor(options: {
+    readonly section: SectionId;
+    readonly epoch: Epoch;
+    readonly uidCount: number;
+    readonly isKeySection?: boolean | undefined;
+  }) {
     this.section = options.section;
     this.epoch = options.epoch;
     this.uidCount = options.uidCount;
+    this.isKeySection = options.isKeySection ?? false;
+    this.#format = this.isKeySection ? KEY_PAGES : UID_PAGES;
   }
 
   /** Whether the trailer has arrived, after which the counters are immutable. */
@@ -281,9 +294,9 @@ export class CounterAssembler implements SealedCounters {
   /** Adds or replaces a page. Throws PROTOCOL if it is invalid. */
   add({ page, bytes: given }: { readonly page: number; readonly bytes: Uint8Array }): void {
     if (this.#trailer !== undefined) throw this.#protocolError(`page ${page} after the trailer`);
-    const slotCount = slotCountOf({ uidCount: this.uidCount, page });
-    if (slotCount === 0) throw this.#protocolError(`page ${page} of ${Math.ceil(this.uidCount / SLOTS_PER_PAGE)}`);
-    const distanceMax = checkPage(given, slotCount);
+    const slotCount = slotCountOf({ uidCount: this.uidCount, page }, this.#format);
+    if (slotCount === 0) throw this.#protocolError(`page ${page} of ${Math.ceil(this.uidCount / this.#format.slotsPerPage)}`);
+    const distanceMax = checkPage(given, slotCount, this.#format);
     // Copy the bytes, which may be a view that keeps a much larger buffer alive.
     const bytes = Uint8Array.from(given);
     this.#pages.set(page, { bytes, hash: hashPage(bytes), distanceMax });
@@ -297,7 +310,9 @@ export class CounterAssembler implements SealedCounters {
     if (defaultSeq + distanceMax > trueMax) throw this.#protocolError(`a counter ${defaultSeq + distanceMax} above its true maximum ${trueMax}`);
     const pages = [...this.#pages].sort(([one], [other]) => one - other);
     const found =
-      pages.length === 0 ? undefined : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) });
+      pages.length === 0
+        ? undefined
+        : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) }, this.#format);
     if (found !== digest) throw this.#protocolError(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
     this.#trailer = trailer;
   }

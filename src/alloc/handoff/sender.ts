@@ -119,7 +119,11 @@ export class HandoffSender {
     }
     if (refused.length > 0) await sink.write({ pages: [], sealed: [], refused });
     // The sections are still served, so pages that change after this copy are sent again below.
-    for (const { allocator, sent } of live) await this.#sendPages(sink, allocator.section, allocator.counters, sent);
+    for (const { allocator, sent } of live) {
+      await this.#sendPages(sink, allocator.section, allocator.counters, sent);
+      // Thousands of keys fit one message, so #sendPages() may not have yielded.
+      if (allocator.counters.isKeySection) await this.#nextTurn();
+    }
     if (sink.isCancelled() || live.length === 0) return;
     // Check again after the waits, because the move may have been cancelled or the section lost.
     const leaving = live.filter(({ allocator }) => allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId));
@@ -147,7 +151,7 @@ export class HandoffSender {
     let pages: { section: SectionId; page: number; bytes: Uint8Array }[] = [];
     let sizeBytes = 0;
     for (const page of counters.touchedPages()) {
-      if (isSame(sent.get(page), counters.hashOf(page))) continue;
+      if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) continue;
       const { bytes, hash } = counters.copyPage(page);
       sent.set(page, hash);
       pages.push({ section, page, bytes });
@@ -156,9 +160,13 @@ export class HandoffSender {
       await sink.write({ pages, sealed: [], refused: [] });
       if (sink.isCancelled()) return;
       [pages, sizeBytes] = [[], 0];
-      await new Promise<void>((resolve) => this.#options.clock.defer(resolve));
+      await this.#nextTurn();
     }
     if (pages.length > 0) await sink.write({ pages, sealed: [], refused: [] });
+  }
+
+  #nextTurn(): Promise<void> {
+    return new Promise((resolve) => this.#options.clock.defer(resolve));
   }
 }
 

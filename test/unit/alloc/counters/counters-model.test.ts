@@ -183,11 +183,7 @@ function live(random: SeededRandom, outcomes: Map<string, number>): void {
   for (let step = 0; step < 120; step++) {
     const slot = random.pick(slots);
     steps[random.chance(0.6) ? random.pick(likely) : random.pick(names)](slot);
-    expect([section.trueMax, section.maxSeq, section.residentUidCount]).to.deep.equal([
-      model.trueMax,
-      model.maxSeq,
-      model.pages.size * SLOTS_PER_PAGE,
-    ]);
+    expect([section.trueMax, section.maxSeq, section.residentUidCount]).to.deep.equal([model.trueMax, model.maxSeq, model.values.size]);
   }
   for (const slot of slots) steps.current(slot);
   steps.copy();

@@ -59,23 +59,18 @@ describe('SectionCounters', () => {
     expect(counters(0n, 10n).current(slot(3))).to.deep.equal({ seq: 0n, exact: true });
   });
 
-  it('gives memory to touched pages only', () => {
+  it('gives memory to touched uids only', () => {
     const section = counters(0n, 10n);
     expect(section.residentUidCount).to.equal(0);
     section.current(slot(1));
     expect(section.residentUidCount).to.equal(0);
     section.next(slot(1), 1);
     section.next(slot(2), 1);
-    expect(section.residentUidCount).to.equal(SLOTS_PER_PAGE);
+    expect(section.residentUidCount).to.equal(2);
     section.next(slot(SLOTS_PER_PAGE), 1);
-    expect(section.residentUidCount).to.equal(2 * SLOTS_PER_PAGE);
-  });
-
-  it('takes a page of memory for the first number of a section, however large the section is', () => {
-    const before = process.memoryUsage().arrayBuffers;
-    const sections = Array.from({ length: 100 }, () => counters(0n, 10n, 1_000_000));
-    for (const section of sections) section.next(slot(999_999), 1);
-    expect((process.memoryUsage().arrayBuffers - before) / sections.length).to.be.below(8 * SLOTS_PER_PAGE);
+    expect(section.residentUidCount).to.equal(3);
+    for (let uid = 0; uid < 128; uid++) section.next(slot(uid), 1);
+    expect(section.residentUidCount, 'dense pages count in full').to.equal(2 * SLOTS_PER_PAGE);
   });
 
   it('takes no memory for a number that was not taken', () => {

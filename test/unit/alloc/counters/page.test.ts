@@ -3,11 +3,12 @@ import {
   checkPage,
   decodePage,
   encodePage,
+  KEY_PAGES,
   NARROW_MAX,
   PAGE_BYTES_MAX,
   slotCountOf,
   SLOTS_PER_PAGE,
-  widened,
+  UID_PAGES,
 } from '../../../../src/alloc/counters/page.js';
 import { SEQ_MAX } from '../../../../src/model/ids.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -21,6 +22,11 @@ const wide = (...distances: bigint[]): BigUint64Array => {
   const page = new BigUint64Array(SLOTS_PER_PAGE);
   page.set(distances);
   return page;
+};
+const decoded = (bytes: Uint8Array, format = UID_PAGES): Map<number, bigint> => {
+  const distances = new Map<number, bigint>();
+  decodePage(bytes, (distance, slot) => distances.set(slot, BigInt(distance)), format);
+  return distances;
 };
 const EDGES = [
   0n,
@@ -46,14 +52,14 @@ describe('the page of counters on the wire', () => {
       const most = EDGES[last] ?? 0n;
       const page = most > NARROW_MAX ? wide(...distances) : narrow(...distances.map(Number));
       const bytes = encodePage(page);
-      expect(decodePage(bytes, narrow())).to.deep.equal(page);
+      expect([...decoded(bytes)]).to.deep.equal([...distances.entries()].slice(1));
       expect(checkPage(bytes, SLOTS_PER_PAGE)).to.equal(most);
     }
   });
 
   it('has the same form in 4 bytes and in 8', () => {
     const page = narrow(...EDGES.filter((distance) => distance <= NARROW_MAX).map(Number));
-    expect([...encodePage(widened(page))]).to.deep.equal([...encodePage(page)]);
+    expect([...encodePage(BigUint64Array.from(page, BigInt))]).to.deep.equal([...encodePage(page)]);
   });
 
   it('leaves trailing defaults out', () => {
@@ -67,13 +73,14 @@ describe('the page of counters on the wire', () => {
     let taken = 0;
     for (let round = 0; round < 20_000; round++) {
       const bytes = Uint8Array.from({ length: random.below(6) }, () => random.pick([0, 1, 2, 0x7f, 0x80, 0x81, 0xff]));
+      const format = random.pick([UID_PAGES, KEY_PAGES]);
       try {
-        checkPage(bytes, SLOTS_PER_PAGE);
+        checkPage(bytes, format.slotsPerPage, format);
       } catch {
         continue;
       }
       taken += 1;
-      expect([...encodePage(decodePage(bytes, narrow()))]).to.deep.equal([...bytes]);
+      expect([...encodePage(decoded(bytes, format), format)]).to.deep.equal([...bytes]);
     }
     expect(taken).to.be.greaterThan(1000);
   });
@@ -89,6 +96,34 @@ describe('the page of counters on the wire', () => {
   for (const [what, bytes, slotCount] of bad) {
     it(`is refused with ${what}`, () => {
       expect(() => checkPage(Uint8Array.from(bytes), slotCount))
+        .to.throw()
+        .with.property('code', 'PROTOCOL');
+    });
+  }
+
+  it('of keys counts the skipped slots instead of writing a zero for each', () => {
+    const distances = new Map([
+      [0, 5],
+      [1, 6],
+      [302, 128],
+    ]);
+    expect([...encodePage(distances, KEY_PAGES)]).to.deep.equal([0, 5, 0, 6, 0xac, 2, 0x80, 1]);
+  });
+
+  it('of keys holds the largest counter in every slot', () => {
+    const bytes = encodePage(new BigUint64Array(KEY_PAGES.slotsPerPage).fill(SEQ_MAX), KEY_PAGES);
+    expect([bytes.length, checkPage(bytes, KEY_PAGES.slotsPerPage, KEY_PAGES)]).to.deep.equal([163_840, SEQ_MAX]);
+  });
+
+  const badKeys: [string, number[]][] = [
+    ['a counter beyond its last slot', [9, 1, 0, 1]],
+    ['a skip without a counter', [0, 1, 3]],
+    ['a counter at the default', [0, 0, 0, 1]],
+    ['a skip beyond 2^53', [...Array.from({ length: 8 }, () => 0xff), 0x7f, 1]],
+  ];
+  for (const [what, bytes] of badKeys) {
+    it(`of keys is refused with ${what}`, () => {
+      expect(() => checkPage(Uint8Array.from(bytes), 10, KEY_PAGES))
         .to.throw()
         .with.property('code', 'PROTOCOL');
     });

@@ -60,6 +60,16 @@ describe('CountersFile', () => {
     }
   });
 
+  it('gives back a key section without knowing the key slots', async () => {
+    const options = { uidCount: 50_000, base: 7n as Seq, maxSeq: 100n as Seq, isKeySection: true };
+    const keys = new SectionCounters(options);
+    keys.next(49_999 as Slot, 3);
+    await file.save([...all, sealedFrom(10 as SectionId, 3 as Epoch, keys)], CLUSTER);
+    const found = await load();
+    expect(found.map(({ isKeySection }) => isKeySection)).to.deep.equal([false, false, true]);
+    expect(new SectionCounters({ ...options, base: keys.trueMax, installed: found[2] }).next(49_999 as Slot, 1)).to.equal(11n);
+  });
+
   it('is synced before it takes its name, and the folder after that: a power cut leaves the former one or all of this one', async () => {
     await file.save(all, CLUSTER);
     const syncs: (readonly string[])[] = [];

@@ -60,7 +60,11 @@ export interface CounterPage {
   section: number;
   /** The page, counted from 0 within the section. */
   page: number;
-  /** For each slot, the counter's distance from default_seq as a minimal varint. Trailing zeros are omitted. */
+  /**
+   * In a uid section a page has 1,024 slots: for each, the counter's distance from default_seq as a minimal varint.
+   * Trailing zeros are omitted. In a key section a page has 16,384 slots: for each counter above default_seq, two
+   * minimal varints, the number of slots skipped since the previous counter and the distance.
+   */
   counters: Buffer;
 }
 
@@ -75,6 +79,8 @@ export interface SealedSection {
   trueMax: bigint;
   /** SHA-256 of the counters, 32 bytes. Empty if no page was ever used, in which case every counter equals true_max. */
   digest: Buffer;
+  /** The number of slots of a key section. It is set only in a counters file, and never for a uid section. */
+  keySlotCount?: number | undefined;
 }
 
 function createBasePullRequest(): PullRequest {
@@ -424,7 +430,7 @@ export const CounterPage: MessageFns<CounterPage> = {
 };
 
 function createBaseSealedSection(): SealedSection {
-  return { section: 0, epoch: 0n, defaultSeq: 0n, trueMax: 0n, digest: Buffer.alloc(0) };
+  return { section: 0, epoch: 0n, defaultSeq: 0n, trueMax: 0n, digest: Buffer.alloc(0), keySlotCount: undefined };
 }
 
 export const SealedSection: MessageFns<SealedSection> = {
@@ -452,6 +458,9 @@ export const SealedSection: MessageFns<SealedSection> = {
     }
     if (message.digest.length !== 0) {
       writer.uint32(42).bytes(message.digest);
+    }
+    if (message.keySlotCount !== undefined) {
+      writer.uint32(48).uint32(message.keySlotCount);
     }
     return writer;
   },
@@ -507,6 +516,14 @@ export const SealedSection: MessageFns<SealedSection> = {
             }
 
             message.digest = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.keySlotCount = reader.uint32();
             continue;
           }
         }

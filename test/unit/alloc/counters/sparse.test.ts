@@ -1,0 +1,83 @@
+import { expect } from 'chai';
+import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
+import { digestOf, hashPage, KEY_PAGES, UID_PAGES } from '../../../../src/alloc/counters/page.js';
+import { CounterAssembler } from '../../../../src/alloc/handoff/receiver.js';
+import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
+import { SeededRandom } from '../../seeded-random.js';
+
+describe('sparse counters', () => {
+  for (const isKeySection of [false, true]) {
+    describe(isKeySection ? 'of keys' : 'of uids', () => {
+      it('keep every counter while pages grow, move, widen, become dense and change owner', () => {
+        const random = new SeededRandom(1);
+        let section = open({ uidCount: 20_000, isKeySection });
+        const expected = Array.from({ length: section.uidCount }, () => 0n);
+        const [taken, wanted]: [bigint[], bigint[]] = [[], []];
+        for (let step = 1; step <= 6_000; step++) {
+          const slot = random.below(random.pick([20, 1_500, 20_000, 20_000]));
+          const count = step % 700 === 5 ? 2 ** 33 : 1 + random.below(200);
+          taken.push(take(section, slot, count));
+          wanted.push((expected[slot]! += BigInt(count)));
+          // A digest caches hashes, which later writes must invalidate.
+          if (step % 500 === 490) section.digest();
+          if (step % 1_000 === 0) section = handOff(section);
+        }
+        expect(taken.findIndex((seq, at) => seq !== wanted[at])).to.equal(-1);
+        expect(expected.findIndex((seq, slot) => seq !== section.current(slot as Slot).seq)).to.equal(-1);
+      });
+
+      it('take at most 64 bytes each beside the page table, also at the successor', () => {
+        for (const stride of [262_144, 1_024, 512, 67]) {
+          const section = open({ uidCount: 262_144, isKeySection });
+          for (let slot = 0; slot < section.uidCount; slot += stride) take(section, slot, 1);
+          const count = Math.ceil(section.uidCount / stride);
+          for (const { hot, residentUidCount } of [section, handOff(section)]) {
+            expect(residentUidCount).to.equal(count);
+            expect(hot.sizeBytes - 4 * hot.pageCount).to.be.at.most(64 * count);
+          }
+        }
+      });
+    });
+  }
+
+  it('never take more than 4 bytes for each slot and page', () => {
+    const section = open({ uidCount: 16_384 });
+    let largestBytes = 0;
+    for (let at = 0; at < section.uidCount; at++) {
+      take(section, (at * 7_919) % section.uidCount, 1);
+      largestBytes = Math.max(largestBytes, section.hot.sizeBytes);
+    }
+    expect(largestBytes).to.equal(4 * (16_384 + 16));
+  });
+
+  it('take the slow path only for the first number of a page', () => {
+    const section = open({ uidCount: 102_400 });
+    for (let round = 0; round < 2; round++) for (let slot = 0; slot < section.uidCount; slot += 100) take(section, slot, 1);
+    expect(section.hot.takenCount).to.equal(2 * 1_024 - 100);
+  });
+
+  it('never share a digest between formats, in which the same bytes are other counters', () => {
+    const counters = { defaultSeq: 0n as Seq, uidCount: 10, hashes: [[0, hashPage(Uint8Array.of(1, 1))] as const] };
+    expect(digestOf(counters, KEY_PAGES)).to.not.equal(digestOf(counters, UID_PAGES));
+  });
+});
+
+function open(options: Partial<ConstructorParameters<typeof SectionCounters>[0]> & { readonly uidCount: number }): SectionCounters {
+  const section = new SectionCounters({ base: 0n as Seq, maxSeq: SEQ_MAX, ...options });
+  section.hot.limit = section.limitUpTo(SEQ_MAX);
+  return section;
+}
+
+/** Takes numbers as an allocator does, and returns the last. */
+function take(section: SectionCounters, slot: number, count: number): bigint {
+  const last = section.hot.take(slot as Slot, count, -1);
+  return last >= 0 ? BigInt(last) : section.next(slot as Slot, count)! + BigInt(count - 1);
+}
+
+function handOff(from: SectionCounters): SectionCounters {
+  const { uidCount, isKeySection, defaultSeq, trueMax } = from;
+  const installed = new CounterAssembler({ section: 0 as SectionId, epoch: 1 as Epoch, uidCount, isKeySection });
+  for (const page of from.touchedPages()) installed.add({ page, bytes: from.copyPage(page).bytes });
+  installed.end({ epoch: installed.epoch, defaultSeq, trueMax, digest: from.digest() });
+  return open({ uidCount, isKeySection, base: trueMax, installed });
+}
