@@ -2,7 +2,8 @@ import { type IncomingMessage, request as requestPlain, type RequestOptions } fr
 import { request as requestSecure } from 'node:https';
 import type { Clock } from '../base/clock.js';
 import { type ErrorCode, ERRORS, messageOf, SeqError } from '../base/errors.js';
-import { splitAddress } from '../model/address.js';
+import { isLoopback, isWildcard, splitAddress } from '../model/address.js';
+import type { NodeAnswer } from '../telemetry/cluster-health.js';
 import type { DialFiles } from './connection.js';
 import { httpOptionsOf } from './dial.js';
 
@@ -20,6 +21,13 @@ export interface AdminRequest {
   /** Covers the whole response, including its body. */
   readonly timeoutMs: number;
   readonly clock: Clock;
+}
+
+/** Where to dial a node's admin port. `undefined` if it reports none, or one that only its own machine can reach. */
+export function adminAddressOf({ address, status }: NodeAnswer): string | undefined {
+  const admin = status?.adminAddress ?? '';
+  if (admin === '' || (isLoopback(admin) && !isLoopback(address))) return undefined;
+  return isWildcard(admin) ? `${splitAddress(address).host}:${splitAddress(admin).port}` : admin;
 }
 
 /** Reads an admin page, whatever its HTTP status, up to PAGE_BYTES_MAX. Rejects with UNAVAILABLE or TIMEOUT. */

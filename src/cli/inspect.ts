@@ -2,16 +2,16 @@ import { createConnection } from 'node:net';
 import { connect } from 'node:tls';
 import { type Clock, sleep, systemClock } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
-import { type ErrorCode, SeqError } from '../base/errors.js';
+import { SeqError } from '../base/errors.js';
 import { EXIT } from '../daemon/exit.js';
 import { splitAddress } from '../model/address.js';
 import type { RoutingTable } from '../model/routing.js';
 import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { tableFromWire } from '../rpc/codec/model.js';
-import { AdminServiceService, type GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { quietGrpc } from '../rpc/server/server.js';
+import { fetchStatuses, type Health, type Inspection, type NodeAnswer, type QueryOptions } from '../telemetry/cluster-health.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
 import { transportOf } from './dial.js';
 
@@ -24,29 +24,6 @@ export const REFUSED_LIMIT_MS = 1_000;
 
 /** The probe passes if an endpoint neither accepts nor refuses within this time. */
 const ANSWER_LIMIT_MS = 300;
-
-/** A node's status, or the error from requesting it. */
-export interface NodeAnswer {
-  readonly address: string;
-  readonly status: GetStatusResponse | undefined;
-  /** Empty if the node responded. */
-  readonly error: string;
-  readonly code?: ErrorCode;
-}
-
-/** The routing table from one node and the status of every node. */
-export interface Inspection {
-  readonly table: RoutingTable;
-  readonly answers: readonly NodeAnswer[];
-}
-
-interface QueryOptions {
-  readonly pool: ChannelPool;
-  readonly clock: Clock;
-  /** The timeout for all calls together. */
-  readonly timeoutMs: number;
-  readonly signal?: AbortSignal | undefined;
-}
 
 /** Probes the endpoints, then runs `work` with a channel pool that is closed afterwards. */
 export async function withPool<Result>(args: ConnectionArgs, work: (pool: ChannelPool) => Promise<Result>): Promise<Result> {
@@ -113,22 +90,6 @@ export function requireAccess(inspection: Inspection): Inspection {
   const denied = answers.find(({ code }) => code === 'PERMISSION_DENIED' || code === 'UNAUTHENTICATED');
   if (denied?.code === undefined || answers.some(({ status }) => status !== undefined)) return inspection;
   throw new SeqError(denied.code, denied.error, { definite: true, endpoint: denied.address });
-}
-
-export function fetchStatuses(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
-  return Promise.all(
-    addresses.map(async (address) => {
-      try {
-        const status = await options.pool
-          .to(address)
-          .call(AdminServiceService.getStatus, {}, { timeoutMs: options.timeoutMs, signal: options.signal });
-        return { address, status, error: '' };
-      } catch (error) {
-        if (!SeqError.is(error)) throw error;
-        return { address, status: undefined, error: error.message, code: error.code };
-      }
-    }),
-  );
 }
 
 function membersOf(answers: readonly NodeAnswer[]): string[] {
@@ -223,9 +184,6 @@ function certifiedNameAt(address: string, clock: Clock): Promise<string | undefi
     });
   });
 }
-
-/** The health of a node or a cluster. A boolean would not distinguish impaired service, no service and no information. */
-export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
 
 /** Maps health to an exit code. Both 'unavailable' and 'unknown' count as unreachable. */
 export function exitOfHealth(health: Health): number {

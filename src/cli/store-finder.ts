@@ -7,7 +7,8 @@ import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
 import { CallBudget, callLeader, leaderAddressIn, type LeaderSearch, type Send } from '../store/client/retry.js';
-import { fetchStatuses, ATTEMPT_LIMIT_MS } from './inspect.js';
+import { fetchStatuses } from '../telemetry/cluster-health.js';
+import { ATTEMPT_LIMIT_MS } from './inspect.js';
 
 /** The longest attempt at a change: the server's own limit plus time for the network. */
 const CALL_LIMIT_MS = 31_000;

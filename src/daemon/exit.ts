@@ -46,6 +46,19 @@ const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
   PROTOCOL: 'is the server at that address a seqsvr of the same version?',
 };
 
+const FREE_SPACE = "free some space ('df -h' and 'df -i' show what is left) and start again; a store loses nothing that it acknowledged";
+const REPLACE_DISK =
+  "check 'dmesg'; if a store's data is lost, write its new config (join: true) with 'seqctl member config NAME --out FILE', " +
+  "start it with an empty dataDir, and run 'seqctl member replace NAME'";
+
+/** LevelDB reports a system error only by its glibc or musl message, so each row has both forms. */
+const DISK_FAULTS = [
+  { code: 'ENOSPC', text: /No space left on device$/, cause: 'the disk is full', cure: FREE_SPACE },
+  { code: 'EDQUOT', text: /[Qq]uota exceeded$/, cause: 'the disk quota is used up', cure: FREE_SPACE },
+  { code: 'EIO', text: /(Input\/output|I\/O) error$/, cause: 'the disk is failing', cure: REPLACE_DISK },
+  { code: 'EROFS', text: /Read-only file system$/, cause: 'the file system is read-only', cure: `mount it writable, or ${REPLACE_DISK}` },
+] as const;
+
 /** The maximum length of a cause chain, which guards against cycles. */
 const CAUSES_MAX = 8;
 
@@ -101,9 +114,18 @@ function adviceOn(error: unknown): string | undefined {
   if (error instanceof RefusedError) return undefined;
   if (error instanceof CorruptionError) return 'keep a copy of the data directory; OPERATIONS.md explains how to recover the node';
   if (error instanceof SnapshotCorruptionError) return 'use an older snapshot: the older it is, the larger the bump that a restore needs';
-  // A failed system call, such as a write to a full disk, needs no explanation.
+  const onDisk = diskAdvice(error);
+  if (onDisk !== undefined) return onDisk;
+  // Any other failed system call needs no explanation.
   if (error instanceof Error && 'syscall' in error) return undefined;
   return 'this may be a bug; --debug shows where it happened';
+}
+
+/** Names the cause and the cure of a full or failing disk. Returns `undefined` for any other error. */
+export function diskAdvice(error: unknown): string | undefined {
+  const chain = error instanceof Error ? chainOf(error) : [];
+  const fault = DISK_FAULTS.find(({ code, text }) => chain.some((cause) => text.test(cause.message) || hasCode(cause, code)));
+  return fault && `${fault.cause} (${fault.code}): ${fault.cure}`;
 }
 
 /** Whether a server could not resolve or bind its own address. A failed gRPC call, in contrast, names an endpoint. */

@@ -3,7 +3,8 @@ import { messageOf, SeqError } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import { type Incarnation, parseIncarnation } from '../model/ids.js';
 import type { LogThreshold } from '../telemetry/log-level.js';
-import { EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
+import type { RecentLog } from '../telemetry/log.js';
+import { diskAdvice, EXIT, exitCodeOf, headline, RefusedError } from './exit.js';
 import type { NodeLog } from './log-lines.js';
 import { hasTerminal } from './signals.js';
 
@@ -31,6 +32,8 @@ export interface ProcessContext {
   readonly log: NodeLog;
   /** The adjustable log level of `log`. */
   readonly logThreshold: LogThreshold;
+  /** The last lines of `log`. */
+  readonly recentLog?: RecentLog;
   /** The incarnation chosen by the supervisor. If absent, an AllocSvr picks its own. */
   readonly incarnation?: Incarnation | undefined;
   /** Exits immediately, for example after a storage error, a broken invariant or a superseded incarnation. */
@@ -115,7 +118,8 @@ export async function runProcess({
   const fail = (error: unknown): never => {
     log.write('fatal', 'processFailed', { error });
     // The JSON line above is for programs. This line is for an operator reading the terminal or the end of the log.
-    host.printError(headline(error));
+    const advice = diskAdvice(error);
+    host.printError(advice === undefined ? headline(error) : `${headline(error)}; ${advice}`);
     // A refusal keeps its exit code even after startup; otherwise a service manager would restart the node forever.
     return host.exit(error instanceof RefusedError || (error instanceof SeqError && running === undefined) ? exitCodeOf(error) : EXIT.failed);
   };

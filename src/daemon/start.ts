@@ -9,7 +9,7 @@ import { workerConfig } from '../config/workers.js';
 import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
 import { quietGrpc } from '../rpc/server/server.js';
 import { type LogLevel, LogThreshold } from '../telemetry/log-level.js';
-import { createLog } from '../telemetry/log.js';
+import { createLog, RecentLog } from '../telemetry/log.js';
 import { dependencyFindings, requireDependencies } from './dependency-floors.js';
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
@@ -23,9 +23,11 @@ export async function start(options: { readonly config: string; readonly logLeve
   requireDependencies();
   const { config, warnings } = await loadStartConfig(options);
   const logThreshold = new LogThreshold({ level: options.logLevel, clock: systemClock });
+  const recentLog = new RecentLog();
   const log: NodeLog = createLog({
     node: config.name,
     threshold: logThreshold,
+    recent: recentLog,
     onLost: (count) => log.write('warn', 'logLinesLost', { count }),
   });
   onTracingFailure((error) => log.write('warn', 'tracingFailed', { error }));
@@ -46,8 +48,8 @@ export async function start(options: { readonly config: string; readonly logLeve
       if (isSupervisor(config)) return (await import('./workers.js')).serveWorkers(config, options, context);
       omitStackTraces();
       if (!hasInternals()) warnOfUntestedGrpc(log);
-      if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, context);
-      return (await import('./store.js')).serveStore(config, context);
+      if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, { ...context, recentLog });
+      return (await import('./store.js')).serveStore(config, { ...context, recentLog });
     },
   });
 }

@@ -16,6 +16,9 @@ const DEPTH_MAX = 5;
 const BUSY_PAUSE_MS = 10;
 const BUSY_PAUSES_MAX = 20;
 
+/** The total length of the log lines that a node keeps in memory. At the limit, the oldest lines are dropped. */
+export const RECENT_CHARS_MAX = 262_144;
+
 /** One line per state change: level, time, node, component, event, the event's own fields, msg. */
 export interface Log {
   /** `event` is an identifier such as 'maxSeqRaised'. `fields` may hold bigints and errors. Synchronous; never throws. */
@@ -33,6 +36,8 @@ interface LogOptions {
   readonly sink?: { write(line: string): void };
   /** Called with the number of lost lines once writing works again. */
   readonly onLost?: (count: number) => void;
+  /** Also receives every line. */
+  readonly recent?: RecentLog;
 }
 
 export function createLog(options: LogOptions): Log {
@@ -45,7 +50,12 @@ export function createLog(options: LogOptions): Log {
       timestamp: stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
     },
-    sink,
+    {
+      write: (line) => {
+        options.recent?.add(line);
+        sink.write(line);
+      },
+    },
   );
   return logOf(logger, PROCESS, options.threshold);
 }
@@ -98,6 +108,23 @@ function serializeError(error: Error, depth: number): object {
 /** 'maxSeqRaised' -> 'max seq raised'. */
 function sentenceOf(event: string): string {
   return event.replaceAll(/([a-z0-9])([A-Z])/g, '$1 $2').toLowerCase();
+}
+
+/** The end of a node's log, for `seqctl debug bundle`. It includes lines that could not be written to a full disk. */
+export class RecentLog {
+  readonly #lines: string[] = [];
+  #charCount = 0;
+
+  add(line: string): void {
+    this.#lines.push(line);
+    this.#charCount += line.length;
+    while (this.#charCount > RECENT_CHARS_MAX) this.#charCount -= this.#lines.shift()?.length ?? 0;
+  }
+
+  /** Returns the parsed lines, oldest first. */
+  read(): unknown[] {
+    return this.#lines.map((line): unknown => JSON.parse(line));
+  }
 }
 
 interface LogSinkOptions {

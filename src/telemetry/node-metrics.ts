@@ -80,7 +80,7 @@ export function addLimiterMetrics(metrics: Metrics, read: () => ServerStats | un
 export function addCertificateMetrics(metrics: Metrics, read: () => Readonly<Record<string, number>>): void {
   metrics.gaugesOf(
     'seqsvr_certificate_left_seconds',
-    "Seconds until expiry of the node's certificate on each port, and of the CA that expires first. Negative after expiry.",
+    "Seconds until expiry of the node's certificate on each port, of the CA that expires first, and of callers' certificates. Negative after expiry.",
     'certificate',
     read,
   );

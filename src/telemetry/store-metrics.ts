@@ -50,7 +50,9 @@ export interface StoreReading {
   readonly allocs: Readonly<Record<'joined' | 'draining' | 'gone', number>>;
   /** This node is the leader and may make placement decisions. */
   readonly isArbiter: boolean;
-  /** Sections without an owner, as applied here. */
+  /** An operator has paused the arbiter, as applied here. */
+  readonly isPaused?: boolean;
+  /** Sections without an owner. The leader also counts those whose owner is gone or has no lease. */
   readonly unassignedCount: number;
   readonly version: Version;
   readonly peers: PeerReading;
@@ -202,7 +204,12 @@ function addStateGauges(metrics: Metrics, read: () => StoreReading | undefined):
     return read()?.allocs ?? { joined: 0, draining: 0, gone: 0 };
   });
   gauge('seqsvr_arbiter_active', 'Whether this node is the arbiter (1) or not (0).', ({ isArbiter }) => bit(isArbiter));
-  gauge('seqsvr_arbiter_sections_unassigned', 'Sections without an owner, as applied here.', ({ unassignedCount }) => unassignedCount);
+  gauge('seqsvr_arbiter_paused', 'Whether an operator has paused the arbiter (1) or not (0).', ({ isPaused }) => bit(isPaused === true));
+  gauge(
+    'seqsvr_arbiter_sections_unassigned',
+    'Sections without an owner; the leader includes those of failed owners.',
+    ({ unassignedCount }) => unassignedCount,
+  );
   gauge('seqsvr_route_generation', 'Generation of the routing table, as applied here.', ({ version }) => version.generation);
   gauge('seqsvr_route_version', 'Version of the routing table within its generation, as applied here.', ({ version }) => version.value);
 }

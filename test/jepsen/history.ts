@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { messageOf, SeqError } from '../../src/base/errors.js';
-import { type Fault, type Operation, operationToLine, type Outcome, parseHistory } from '../../src/verify/history.js';
+import { type Fault, type Operation, operationToLine, type Outcome, parseHistory, type RecordedHistory } from '../../src/verify/history.js';
 
 /** An operation under way. Exactly one of its methods is to be called, once. */
 export interface Pending {
@@ -50,7 +50,7 @@ export class History {
   }
 }
 
-export function loadHistory(path: string): readonly Operation[] {
+export function loadHistory(path: string): RecordedHistory['operations'] {
   return parseHistory(readFileSync(path, 'utf8'), path).operations;
 }
 

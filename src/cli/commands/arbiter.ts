@@ -129,6 +129,8 @@ function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> 
       body,
       table: `${facts.join('\n')}\n${renderTable(ALLOC_COLUMNS, allocs, args.output)}${next}`,
     });
+    if (policy.isPaused) streams.output.talk("'seqctl arbiter resume' ends the pause; 'seqctl cluster status' shows its reason");
+    else if (heldBackBy !== '') streams.output.talk("start the silent AllocSvrs, or run 'seqctl alloc remove NAME' for each that is gone for good");
     return EXIT.ok;
   });
 }
@@ -175,7 +177,7 @@ function arbiterPause(
   });
 }
 
-function historyRow({ number, atUnixMs, term, kind, sectionCount, version, reason }: AuditRecord): HistoryRow {
+export function historyRow({ number, atUnixMs, term, kind, sectionCount, version, reason }: AuditRecord): HistoryRow {
   if (version === undefined) throw new SeqError('PROTOCOL', `decision ${number} without a version`);
   return { number, time: isoTime(Number(atUnixMs)), term, kind, sections: sectionCount, version, reason };
 }

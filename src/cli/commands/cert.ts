@@ -29,6 +29,10 @@ const SIGNER = {
 const days = (count: number) => ({ type: 'string', default: String(count), describe: 'Validity period in days', requiresArg: true }) as const;
 const name = (describe: string) => ({ type: 'string', demandOption: true, describe, requiresArg: true }) as const;
 
+/** The default validity for nodes, operators and monitors, so that all of them are renewed together. */
+export const NODE_DAYS = 365;
+/** The default validity for applications. */
+const CLIENT_DAYS = 90;
 const DAYS_MAX = 36_500;
 
 const DAY_MS = 86_400_000;
@@ -80,7 +84,7 @@ function addCreateNode(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }:
           describe: 'Comma-separated host names and IP addresses of the node',
           requiresArg: true,
         })
-        .option('days', days(365))
+        .option('days', days(NODE_DAYS))
         .option('out', OUT)
         .example(
           '$0 cert create-node --role store --name s1 --host s1.example,10.0.0.1 --ca-cert ca.crt --ca-key ca.key',
@@ -108,13 +112,18 @@ function addCreateClient(group: Argv<Pick<ConnectionFlags, 'output'>>, { output 
           describe: 'Role that determines permissions (see SECURITY.md)',
         })
         .option('name', name('Client name, recorded in the audit log'))
-        .option('days', days(90))
+        .option('days', {
+          type: 'string',
+          describe: `Validity period in days (default: ${CLIENT_DAYS} for a client, otherwise ${NODE_DAYS})`,
+          requiresArg: true,
+        })
         .option('out', OUT)
         .example('$0 cert create-client --name orders --ca-cert ca.crt --ca-key ca.key', 'Create a certificate for an application')
         .example('$0 cert create-client --role admin --name carol --ca-cert ca.crt --ca-key ca.key', 'Create a certificate for an operator'),
     (args) =>
       choose(async () => {
-        const options = { ...args, hosts: [], isServer: false, days: parseInteger('--days', args.days), output: parseFormat(args.output) };
+        const dayCount = args.days === undefined ? defaultDays(args, systemClock) : parseInteger('--days', args.days);
+        const options = { ...args, hosts: [], isServer: false, days: dayCount, output: parseFormat(args.output) };
         return createLeaf(options, output);
       }),
   );
@@ -185,13 +194,24 @@ export async function createLeaf(args: LeafArgs, output: Output): Promise<number
   const name = parseName(args.name, '--name');
   const ca = { cert: readPemFile(args.caCert), key: readPemFile(args.caKey) };
   const validity = validityOf(args.days, systemClock);
-  const caEndMs = wallMsOf(certificatesOf(args.caCert)[0]?.validTo ?? '');
+  const caEndMs = expiryMsOf(args.caCert);
   if (validity.toMs > caEndMs) {
     throw new SeqError('INVALID_ARGUMENT', `--days ${args.days} outlasts the CA, which expires at ${isoTime(caEndMs)}`);
   }
   const { makeLeaf } = await import('../cert/x509.js');
   const created = await makeLeaf({ ca, principal: { role, name }, hosts, isServer, validity, random: systemRandom });
   return writeCertificate(created, { name, out, format }, output);
+}
+
+/** The validity of a caller's certificate if --days is absent. It shrinks to fit the CA, but not below a client's. */
+export function defaultDays({ role, caCert }: Pick<LeafArgs, 'role' | 'caCert'>, clock: Clock): number {
+  if (role === 'client') return CLIENT_DAYS;
+  const caDays = Math.floor((expiryMsOf(caCert) - clock.wallMs()) / DAY_MS);
+  return Math.max(CLIENT_DAYS, Math.min(NODE_DAYS, caDays));
+}
+
+function expiryMsOf(file: string): number {
+  return wallMsOf(certificatesOf(file)[0]?.validTo ?? '');
 }
 
 /** `seqctl cert inspect FILE...`. Exits with 4 if a certificate is not valid now or expires within `warnDays`. */

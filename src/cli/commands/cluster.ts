@@ -4,21 +4,16 @@ import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Geometry, showGeometry } from '../../model/geometry.js';
+import { type Geometry, sectionCountOf, showGeometry } from '../../model/geometry.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import { showVersion } from '../../model/version.js';
 import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
-import {
-  AdminServiceService as Admin,
-  type AllocMember,
-  type GetStatusResponse,
-  type StoreMember,
-  type StoreStatus,
-} from '../../rpc/gen/seqsvr/v1/admin.js';
+import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
+import { type ClusterView, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
-import { exitOfHealth, type Health, inspectCluster, type Inspection, type NodeAnswer, requireAccess, withPool } from '../inspect.js';
+import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type Column, type Format, numberText, type Output, print, renderTable } from '../output.js';
 import { reasonFor, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
@@ -117,11 +112,12 @@ export async function inspect(args: ConnectionArgs): Promise<Inspection> {
   });
 }
 
-function tableOf(view: ClusterView, format: Format): string {
+export function tableOf(view: ClusterView, format: Format): string {
   const head = `cluster ${view.clusterId} is ${view.health}, routing version ${showVersion(view.routingVersion)}\n`;
   const alarms = view.alarmCount === 0 ? [] : [`alarms: ${view.alarmCount}; 'seqctl alarm list' shows them`];
   const problems = [...view.problems, ...alarms].map((problem) => `  ${problem}\n`).join('');
-  return `${head}${problems}\n${renderTable(COLUMNS, view.nodes, format)}`;
+  const next = view.next === undefined ? '' : `\nnext, ${view.next.why}:\n  ${view.next.command}\n`;
+  return `${head}${problems}\n${renderTable(COLUMNS, view.nodes, format)}${next}`;
 }
 
 /** The result of `seqctl cluster info`. Unknown values are `undefined` and omitted from JSON. */
@@ -146,7 +142,7 @@ export function infoOf({ table, answers }: Inspection): ClusterInfo {
     clusterId: statuses.map(({ clusterId }) => clusterId).find((id) => id !== '') ?? '',
     routingVersion: versionToWire(table.version),
     geometry: table.geometry,
-    sectionCount: table.runs.reduce((sum, { sectionCount }) => sum + sectionCount, 0),
+    sectionCount: sectionCountOf(table.geometry),
     lease: known === undefined ? undefined : leaseTermsFromWire(known.lease),
     storeCount: table.stores.length,
     allocCount: table.allocs.length,
@@ -218,160 +214,6 @@ function versionWarnings({ version, isSkewed, nodes, silent }: ClusterVersions):
       : []),
     ...(silent.length > 0 ? [`no response from ${silent.join(', ')}`] : []),
   ];
-}
-
-/**
- * - healthy: all nodes respond, and every section is served.
- * - degraded: numbers are issued, but a node is down or a section has no owner.
- * - unavailable: no AllocSvr is serving.
- * - unknown: AllocSvrs are serving, but no store responded, so raises may be failing.
- */
-type ClusterHealth = Health;
-
-/** One row of `seqctl cluster status`. Unknown or inapplicable values are `undefined` and omitted from JSON. */
-interface NodeView {
-  readonly name: string;
-  readonly role: 'store' | 'alloc';
-  readonly address: string;
-  /**
-   * - A member: its Raft role, 'learner', 'leaving', 'quarantined', or 'replaced' (it has another data directory).
-   * - A store that is not a member: 'joining' or 'removed'.
-   * - An AllocSvr: 'serving', 'noLease' or 'gone'.
-   * - Any node: 'unreachable'.
-   */
-  readonly state: string;
-  readonly term?: bigint | undefined;
-  readonly commitIndex?: bigint | undefined;
-  readonly appliedIndex?: bigint | undefined;
-  /** How many entries the store is behind, according to the leader. */
-  readonly lag?: bigint | undefined;
-  /** How many sections an AllocSvr owns. */
-  readonly sections?: number | undefined;
-  readonly version: string | undefined;
-  readonly pid: number | undefined;
-  readonly uptimeMs: number | undefined;
-  /** Why the node did not respond, or why it is quarantined. */
-  readonly error: string | undefined;
-}
-
-export interface ClusterView {
-  readonly clusterId: string;
-  readonly health: ClusterHealth;
-  /** One sentence per problem. */
-  readonly problems: readonly string[];
-  /** Alarms alone do not make a cluster unhealthy. */
-  readonly alarmCount: number;
-  readonly routingVersion: Version;
-  readonly nodes: readonly NodeView[];
-}
-
-/** Derives the node rows and the overall health from an inspection. */
-export function viewOf({ table, answers }: Inspection): ClusterView {
-  const byAddress = new Map(answers.map((answer) => [answer.address, answer]));
-  const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
-  // Two stores may briefly both claim leadership. The higher term wins.
-  const leader = stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term))[0];
-  // A quarantined or joining store has no cluster state.
-  const informed = stores.filter(({ quarantine, standing }) => quarantine === undefined && standing !== 'joining');
-  const known = leader ?? informed.sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
-
-  const members = storesOf(known, table.stores);
-  const storeRows = members.map((member) => storeRow(member, byAddress.get(member.address), leader));
-  storeRows.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow));
-  const allocRows = allocsOf(known, table.allocs).map((member) => allocRow(member, byAddress.get(member.address)));
-  const nodes = [...storeRows, ...allocRows];
-  const problems = [
-    ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
-    ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
-    ...nodes.flatMap(problemOf),
-  ];
-  return {
-    clusterId: answers.map(({ status }) => status?.clusterId ?? '').find((id) => id !== '') ?? '',
-    health: healthOf({ isServed: allocRows.some(({ state }) => state === 'serving'), isStoreKnown: known !== undefined, problems }),
-    problems,
-    alarmCount: answers.reduce((sum, { status }) => sum + (status?.alarms.length ?? 0), 0),
-    routingVersion: versionToWire(table.version),
-    nodes,
-  };
-}
-
-function healthOf(facts: { readonly isServed: boolean; readonly isStoreKnown: boolean; readonly problems: readonly string[] }): ClusterHealth {
-  if (!facts.isServed) return 'unavailable';
-  if (!facts.isStoreKnown) return 'unknown';
-  return facts.problems.length > 0 ? 'degraded' : 'healthy';
-}
-
-function problemOf(node: NodeView): string[] {
-  if (node.state === 'unreachable') return [`${node.name} does not answer: ${node.error}`];
-  if (node.state === 'quarantined') return [`${node.name} is quarantined: ${node.error}`];
-  if (node.state === 'replaced') return [`another data directory answers in the place of ${node.name}: see 'seqctl member replace'`];
-  if (node.state === 'noLease') return [`${node.name} holds no lease`];
-  return [];
-}
-
-type StoreName = Pick<StoreMember, 'id' | 'name' | 'address'> & { readonly role?: string; readonly nodeUuid?: string };
-type AllocName = Pick<AllocMember, 'id' | 'address' | 'state'>;
-
-/** Returns the members that the stores report, or those of the routing table if no store responded. */
-function storesOf(known: StoreStatus | undefined, listed: readonly StoreName[]): StoreName[] {
-  const stores = known === undefined || known.members.length === 0 ? [...listed] : known.members;
-  return [...stores].sort((one, other) => one.id - other.id);
-}
-
-function allocsOf(known: StoreStatus | undefined, listed: readonly Pick<AllocMember, 'id' | 'address'>[]): AllocName[] {
-  const allocs = known === undefined ? listed.map(({ id, address }) => ({ id, address, state: 'joined' })) : known.allocs;
-  return [...allocs].sort((one, other) => one.id.localeCompare(other.id, 'en', { numeric: true }));
-}
-
-function storeRow(member: StoreName, answer: NodeAnswer | undefined, leader: StoreStatus | undefined): NodeView {
-  const status = answer?.status;
-  const store = status?.role?.$case === 'store' ? status.role.value : undefined;
-  const match = leader?.members.find(({ id }) => id === member.id)?.matchIndex ?? 0n;
-  const isLeader = leader !== undefined && leader.nodeId === member.id;
-  return {
-    ...baseRow({ name: member.name, role: 'store', address: member.address }, status, answer),
-    ...(store?.quarantine === undefined ? {} : { error: store.quarantine.reason }),
-    state: store === undefined ? 'unreachable' : storeState(member, store),
-    term: store?.term,
-    commitIndex: store?.commitIndex,
-    appliedIndex: store?.appliedIndex,
-    lag: isLeader ? 0n : leader === undefined || match === 0n ? undefined : leader.lastIndex - match,
-  };
-}
-
-function storeState({ role, nodeUuid }: StoreName, store: StoreStatus): string {
-  if (store.quarantine !== undefined) return 'quarantined';
-  if (nodeUuid !== undefined && nodeUuid !== '' && store.nodeUuid !== nodeUuid) return 'replaced';
-  return role === 'learner' || role === 'leaving' ? role : store.raftRole;
-}
-
-/** Describes a store that is waiting to join or was removed. Such a store does not affect cluster health. */
-function nonMemberRow(answer: NodeAnswer): NodeView[] {
-  const { address, status } = answer;
-  if (status?.role?.$case !== 'store') return [];
-  const { standing, term } = status.role.value;
-  return [{ ...baseRow({ name: status.name, role: 'store', address }, status, answer), state: standing === 'joining' ? 'joining' : 'removed', term }];
-}
-
-function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
-  const status = answer?.status;
-  const alloc = status?.role?.$case === 'alloc' ? status.role.value : undefined;
-  const absent = member.state === 'gone' ? 'gone' : 'unreachable';
-  return {
-    ...baseRow({ name: member.id, role: 'alloc', address: member.address }, status, answer),
-    state: alloc === undefined ? absent : alloc.isServing ? 'serving' : 'noLease',
-    sections: alloc?.sectionCount,
-  };
-}
-
-function baseRow(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetStatusResponse | undefined, answer: NodeAnswer | undefined) {
-  return {
-    ...node,
-    version: status?.version,
-    pid: status?.pid,
-    uptimeMs: status === undefined ? undefined : Number(status.uptimeMs),
-    error: status === undefined ? (answer?.error ?? 'it was not asked') : undefined,
-  };
 }
 
 /** The result of `seqctl cluster level`. */

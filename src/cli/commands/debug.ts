@@ -66,7 +66,7 @@ function addShow(group: Argv, { output }: Streams, choose: Choose): void {
     (leaf) =>
       asLeaf(leaf)
         .options(ADMIN_OPTIONS)
-        .positional('page', { type: 'string', demandOption: true, describe: 'One of status, raft (stores only), routes, sections or config' })
+        .positional('page', { type: 'string', demandOption: true, describe: 'One of status, raft (stores only), routes, sections, config or logs' })
         .example('$0 debug show raft --admin 10.0.0.1:7072', 'Show the Raft log and, on the leader, replication progress')
         .example("$0 debug show 'sections?from=5000&limit=10' --admin 10.0.0.1:7072", 'Show 10 sections, starting at 5000'),
     (args) => choose(async () => debugShow({ ...adminsOf(args), page: args.page }, output)),
@@ -117,14 +117,14 @@ function addHeap(group: Argv, { output }: Streams, choose: Choose): void {
 function addBundle(group: Argv, { output }: Streams, choose: Choose): void {
   group.command(
     'bundle',
-    'Collect status, metrics, redacted settings, versions and doctor results in an archive',
+    'Collect status, logs, decisions, metrics, redacted settings and doctor results in an archive',
     (leaf) =>
       asLeaf(leaf)
         .options(CONNECTION_OPTIONS)
         .option('out', { type: 'string', demandOption: true, describe: 'Output .tar.gz file (must not exist)', requiresArg: true })
         .option('admin', {
           type: 'string',
-          describe: 'Comma-separated admin addresses (host:port) whose metrics and debug pages to collect',
+          describe: 'Comma-separated admin addresses (host:port) to collect from (default: those of all nodes)',
           requiresArg: true,
         })
         .option('config', {
@@ -132,7 +132,7 @@ function addBundle(group: Argv, { output }: Streams, choose: Choose): void {
           describe: 'Comma-separated config files to include, without secrets and paths',
           requiresArg: true,
         })
-        .example('$0 debug bundle --out seqsvr.tar.gz --admin 10.0.0.4:7072', 'Create a bundle; review it before sharing'),
+        .example('$0 debug bundle --out seqsvr.tar.gz', 'Create a bundle; review it before sharing'),
     (args) =>
       choose(async () => {
         const [{ debugBundle, BUNDLE_SOURCES_MAX }, { realProbes }] = await Promise.all([import('./debug-bundle.js'), import('../doctor/probes.js')]);

@@ -1,31 +1,37 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
-import { stringify } from 'yaml';
+import { dirname, join, resolve, sep } from 'node:path';
+import { parse, stringify } from 'yaml';
 import { type Clock, systemClock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
 import { type Random, systemRandom } from '../../base/random.js';
-import { examineConfig, configError } from '../../config/config.js';
+import { examineConfig, configError, parseConfig, type StoreConfig } from '../../config/config.js';
 import { type ConfigKey, keysOf } from '../../config/keys.js';
 import { CONFIG_SCHEMAS } from '../../config/schema.js';
 import type { TlsFiles } from '../../config/tls.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isLoopback, splitAddress } from '../../model/address.js';
+import type { Geometry } from '../../model/geometry.js';
 import { parseName } from '../../model/ids.js';
+import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { KeyedCertificate } from '../cert/x509.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, parseFormat } from '../connection.js';
 import { type Format, type Output, print } from '../output.js';
 import type { Streams } from '../terminal.js';
-import { validityFrom } from './cert.js';
+import { NODE_DAYS, validityFrom } from './cert.js';
 
 /** The offsets from a store's client port match those in deploy/config. */
 const PEER_PORT_OFFSET = 10;
 const ALLOC_PORT_OFFSET = 20;
+/** The offset of any node's admin port. It leaves room for nodes and workers on consecutive ports. */
+const ADMIN_PORT_OFFSET = 100;
+const PORT_MAX = 65_535;
+/** Where deploy/ puts the data and the certificates of nodes. */
+const DATA_ROOT = '/var/lib/seqsvr';
+const TLS_ROOT = '/etc/seqsvr/tls';
 const COMMENT_WIDTH = 116;
 
 const CA_DAYS = 3_650;
-const NODE_DAYS = 365;
-const ADMIN_DAYS = 90;
 /** These directories sit next to those of the nodes, so no node may have their names. */
 const ROOTS = 'roots';
 const ADMIN = 'admin';
@@ -56,7 +62,7 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
         })
         .option('data', {
           type: 'string',
-          default: '/var/lib/seqsvr',
+          default: DATA_ROOT,
           describe: 'Parent of the data directories of the nodes',
           requiresArg: true,
         })
@@ -67,6 +73,7 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
         })
         .option('tls-dir', { type: 'string', describe: 'Path of the tls directory on the nodes (default: where it is written)', requiresArg: true })
         .option('insecure', { type: 'boolean', default: false, describe: 'Allow non-loopback addresses without TLS' })
+        .option('admin-ports', { type: 'boolean', default: true, describe: 'Serve metrics, probes and the console at PORT+100 of each node' })
         .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
         .example(
           '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 --out nodes --tls --tls-dir /etc/seqsvr/tls',
@@ -80,6 +87,7 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           allocs: args.allocs === undefined ? [] : parseNamed('--allocs', args.allocs),
           dataRoot: args.data.replace(/\/+$/, ''),
           insecure: args.insecure,
+          hasAdminPorts: args['admin-ports'],
           isTls: args.tls,
           tlsDir: args['tls-dir'],
           out: args.out,
@@ -141,6 +149,8 @@ export async function init(
     );
     output.talk(`your credentials are in ${join(tlsOut, 'admin')}; save them with 'seqctl config set-context' to omit --ca, --cert and --key`);
   }
+  const admins = nodes.flatMap(({ name, admin }) => (admin === undefined ? [] : [`${name} ${args.isTls ? 'https' : 'http'}://${admin}/`]));
+  if (admins.length > 0) output.talk(`the console and /metrics will be at: ${admins.join(', ')}`);
   output.talk("put each file on its machine, then start ALL stores there with 'seqsvr start --config FILE', and the AllocSvrs after them");
   return EXIT.ok;
 }
@@ -162,6 +172,8 @@ export interface InitOptions {
   readonly dataRoot: string;
   /** Allow non-loopback addresses without TLS. */
   readonly insecure: boolean;
+  /** Defaults to true. */
+  readonly hasAdminPorts?: boolean;
   /** The parent of the nodes' certificate directories. `undefined` if TLS is disabled. */
   readonly tlsRoot?: string | undefined;
 }
@@ -172,6 +184,8 @@ interface InitFile {
   readonly role: 'store' | 'alloc';
   /** The advertised address. */
   readonly address: string;
+  /** The address at which others reach the admin port, if there is one. */
+  readonly admin: string | undefined;
   readonly text: string;
 }
 
@@ -189,7 +203,7 @@ export function parseNamed(flag: string, text: string): NamedAddress[] {
 export function initFiles(options: InitOptions): InitFile[] {
   const { stores } = options;
   if (![1, 3, 5].includes(stores.length)) throw invalid(`--peers must name 1, 3 or 5 stores, got ${stores.length}`);
-  const members = stores.map(({ name, address }, at) => ({ id: at + 1, name, peerAddress: withPortOffset(address, PEER_PORT_OFFSET), address }));
+  const members = stores.map(({ name, address }, at) => ({ id: at + 1, name, peerAddress: peerAddressFor(address), address }));
   const colocated = stores.map(({ name, address }) => ({
     name: parseName(`alloc-${name}`, 'the name of an AllocSvr'),
     address: withPortOffset(address, ALLOC_PORT_OFFSET),
@@ -202,45 +216,47 @@ export function initFiles(options: InitOptions): InitFile[] {
   const addresses = [...members.flatMap(({ address, peerAddress }) => [address, peerAddress]), ...allocs.map(({ address }) => address)];
   rejectDuplicates('address', addresses);
   requireProtection(addresses, options);
-  const { tlsRoot, insecure } = options;
-  const commonOf = (node: Pick<InitFile, 'name' | 'role'>): object => ({
-    ...(insecure ? { insecure } : {}),
-    ...(tlsRoot === undefined ? {} : { tls: tlsFilesOf(node, tlsRoot) }),
-  });
-  const files: InitFile[] = members.map((member) => ({
-    name: member.name,
-    role: 'store',
-    address: member.address,
-    text: annotated('store', {
-      role: 'store',
-      name: member.name,
-      cluster: options.clusterId,
-      nodeId: member.id,
-      dataDir: `${options.dataRoot}/${member.name}`,
-      listen: listenFor(member.address),
-      peerListen: listenFor(member.peerAddress),
-      members,
-      ...commonOf({ name: member.name, role: 'store' }),
-    }),
-  }));
-  for (const { name, address } of allocs) {
-    const text = annotated('alloc', {
-      role: 'alloc',
+  const { tlsRoot, insecure, hasAdminPorts = true } = options;
+  const taken = new Set(addresses);
+  const fileOf = (role: InitFile['role'], { name, address }: NamedAddress, settings: object): InitFile => {
+    const admin = hasAdminPorts ? claimAdminAddress(address, taken) : undefined;
+    const text = annotated(role, {
+      role,
       name,
       cluster: options.clusterId,
-      listen: listenFor(address),
-      advertise: address,
-      stores: stores.map((store) => store.address),
       dataDir: `${options.dataRoot}/${name}`,
-      ...commonOf({ name, role: 'alloc' }),
+      listen: listenFor(address),
+      adminListen: admin && listenFor(admin),
+      ...settings,
+      ...(insecure ? { insecure } : {}),
+      ...(tlsRoot === undefined ? {} : { tls: tlsFilesOf({ name, role }, tlsRoot) }),
     });
-    files.push({ name, role: 'alloc', address, text });
-  }
-  for (const { name, text } of files) {
-    const { problems, warnings } = examineConfig(text, `${name}.yaml`);
-    if (problems.length + warnings.length > 0) throw configError([...problems, ...warnings]);
-  }
-  return files;
+    requireValid({ name, text });
+    return { name, role, address, admin, text };
+  };
+  return [
+    ...members.map((member) => fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members })),
+    ...allocs.map((alloc) => fileOf('alloc', alloc, { advertise: alloc.address, stores: stores.map(({ address }) => address) })),
+  ];
+}
+
+/** Throws INVALID_ARGUMENT if `seqsvr config check` would reject the file. */
+function requireValid({ name, text }: Pick<InitFile, 'name' | 'text'>): void {
+  const { problems, warnings } = examineConfig(text, `${name}.yaml`);
+  if (problems.length + warnings.length > 0) throw configError([...problems, ...warnings]);
+}
+
+function peerAddressFor(address: string): string {
+  return withPortOffset(address, PEER_PORT_OFFSET);
+}
+
+/** Picks a node's admin address, PORT+100 or the nearest free port below, and adds it to `taken`. */
+function claimAdminAddress(address: string, taken: Set<string>): string {
+  const { host, port } = splitAddress(address);
+  let adminPort = Math.min(port + ADMIN_PORT_OFFSET, PORT_MAX);
+  while (taken.has(`${host}:${adminPort}`)) adminPort -= 1;
+  taken.add(`${host}:${adminPort}`);
+  return `${host}:${adminPort}`;
 }
 
 /** Throws INVALID_ARGUMENT if a non-loopback address has neither --tls nor --insecure, or if both flags are set. */
@@ -258,7 +274,7 @@ function annotated(role: 'store' | 'alloc', given: Readonly<Record<string, unkno
     const head = commented(wrap(`${key.description}${key.range === '' ? '' : ` Value: ${key.type}, ${key.range}.`}`));
     return `${head}${value === undefined ? commented(exampleOf(key)) : stringify({ [key.name]: value }, { lineWidth: 0 })}`;
   });
-  return [`# Written by seqsvr init; yours from now on. 'seqsvr config check FILE' says what a node would refuse.\n`, ...parts].join('\n');
+  return [`# Written by seqsvr; yours from now on. 'seqsvr config check FILE' says what a node would refuse.\n`, ...parts].join('\n');
 }
 
 /** Renders the default of a key as YAML lines. */
@@ -293,7 +309,7 @@ function listenFor(address: string): string {
 
 function withPortOffset(address: string, by: number): string {
   const { host, port } = splitAddress(address);
-  if (port + by > 65_535)
+  if (port + by > PORT_MAX)
     throw invalid(
       `the ports ${port}, ${port + PEER_PORT_OFFSET} and ${port + ALLOC_PORT_OFFSET} are taken for ${address}, and the last is past 65535`,
     );
@@ -347,7 +363,7 @@ async function initTls(nodes: readonly InitFile[], { random, nowMs }: { readonly
     if (role === 'store') files.push(...folderOf(join(name, 'peers'), name, peers, await issue(peers)));
   }
   const principal = { role: 'admin', name: ADMIN } as const;
-  const admin = await makeLeaf({ ca: callers, principal, hosts: [], isServer: false, validity: validityFrom(nowMs, ADMIN_DAYS), random });
+  const admin = await makeLeaf({ ca: callers, principal, hosts: [], isServer: false, validity: validityFrom(nowMs, NODE_DAYS), random });
   return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
 }
 
@@ -364,4 +380,87 @@ function pair(path: string, { cert, key }: KeyedCertificate): PemFile[] {
     { path: `${path}.crt`, text: cert, isKey: false },
     { path: `${path}.key`, text: key, isKey: true },
   ];
+}
+
+/** The store for which a config is written. Absent values come from the template, the member list or the defaults. */
+export interface JoiningStore {
+  readonly name: string;
+  readonly address?: string | undefined;
+  readonly peerAddress?: string | undefined;
+  readonly dataDir?: string | undefined;
+  /** The config file of any store of the cluster. */
+  readonly template?: { readonly file: string; readonly text: string } | undefined;
+}
+
+/** What a joining store must know about its cluster. */
+export interface JoinedCluster {
+  readonly clusterId: string;
+  readonly geometry: Geometry;
+  readonly members: readonly Pick<StoreMember, 'id' | 'name' | 'address' | 'peerAddress'>[];
+  readonly hasTls: boolean;
+}
+
+/** Renders the config of a joining store and validates it as the store would. Throws INVALID_ARGUMENT. */
+export function joiningConfig(store: JoiningStore, cluster: JoinedCluster): string {
+  const { name, template } = store;
+  const { clusterId, geometry } = cluster;
+  const model = template && storeConfigOf(template);
+  if (model !== undefined && model.cluster !== clusterId)
+    throw new SeqError('INVALID_ARGUMENT', `--from must be a config of cluster ${clusterId}, got one of ${model.cluster}`);
+  const addresses = addressesOf(store, cluster, model?.name === name ? model : undefined);
+  const isLocal = isLoopback(addresses.listen) && isLoopback(addresses.peerListen);
+  const text = annotated('store', {
+    ...(template === undefined ? {} : (parse(template.text, { intAsBigInt: true }) as object)),
+    role: 'store',
+    name,
+    cluster: clusterId,
+    nodeId: undefined,
+    join: true,
+    ...addresses,
+    ...(model === undefined ? defaultPaths(name, cluster) : renamedPaths(model, name)),
+    ...optional('dataDir', store.dataDir),
+    ...(cluster.hasTls || isLocal ? {} : { insecure: true }),
+    geometry: { firstUid: String(geometry.firstUid), lastUid: String(geometry.lastUid), uidsPerSection: geometry.uidsPerSection },
+    members: cluster.members
+      .filter((member) => member.name !== name)
+      .map((member) => ({ id: member.id, name: member.name, peerAddress: member.peerAddress, address: member.address })),
+  });
+  requireValid({ name, text });
+  return text;
+}
+
+export function storeConfigOf({ file, text }: { readonly file: string; readonly text: string }): StoreConfig {
+  const config = parseConfig(text, file);
+  if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} must be the config of a store, got that of an AllocSvr`);
+  return config;
+}
+
+type Addresses = Pick<StoreConfig, 'listen' | 'peerListen' | 'advertise' | 'peerAdvertise' | 'adminListen'>;
+
+/** `own` is the store's previous config. A store that has not moved keeps its listen addresses, which may be forwarded. */
+function addressesOf(store: JoiningStore, { members }: JoinedCluster, own: StoreConfig | undefined): Addresses {
+  const before = members.find(({ name }) => name === store.name) ?? (own && { address: own.advertise, peerAddress: own.peerAdvertise });
+  const advertise = store.address ?? before?.address;
+  if (advertise === undefined) throw new SeqError('INVALID_ARGUMENT', `no member is called ${store.name}, so give the new store's ADDR as host:port`);
+  const peerAdvertise = store.peerAddress ?? (before?.address === advertise ? before.peerAddress : peerAddressFor(advertise));
+  if (own?.advertise === advertise && own.peerAdvertise === peerAdvertise)
+    return { advertise, peerAdvertise, listen: own.listen, peerListen: own.peerListen, adminListen: own.adminListen };
+  const taken = new Set([advertise, peerAdvertise, ...members.flatMap(({ address, peerAddress }) => [address, peerAddress])]);
+  const adminListen = listenFor(claimAdminAddress(advertise, taken));
+  return { advertise, peerAdvertise, listen: listenFor(advertise), peerListen: listenFor(peerAdvertise), adminListen };
+}
+
+function defaultPaths(name: string, { hasTls }: JoinedCluster): object {
+  return { dataDir: `${DATA_ROOT}/${name}`, tls: hasTls ? tlsFilesOf({ name, role: 'store' }, TLS_ROOT) : undefined };
+}
+
+/** Returns the template's paths, with the new name for each directory and file that is named after its store. */
+function renamedPaths({ name: oldName, dataDir, tls }: StoreConfig, name: string): object {
+  const rename = (path: string): string =>
+    path
+      .split(sep)
+      .map((part) => (part === oldName || part.startsWith(`${oldName}.`) ? name + part.slice(oldName.length) : part))
+      .join(sep);
+  const renameFiles = ({ ca, cert, key }: TlsFiles): TlsFiles => ({ ca: rename(ca), cert: rename(cert), key: rename(key) });
+  return { dataDir: rename(dataDir), tls: tls && { ...tls, ...renameFiles(tls), peer: tls.peer && renameFiles(tls.peer) } };
 }

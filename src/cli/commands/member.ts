@@ -1,16 +1,24 @@
+import { writeFileSync } from 'node:fs';
 import type { Argv } from 'yargs';
-import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
+import { systemClock } from '../../base/clock.js';
+import { hasCode, SeqError } from '../../base/errors.js';
+import { readTextFile } from '../../base/text-file.js';
+import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isWildcard, splitAddress } from '../../model/address.js';
 import { parseName } from '../../model/ids.js';
 import { AdminServiceService as Admin, type GetStatusResponse, type StoreMember, type StoreStatus } from '../../rpc/gen/seqsvr/v1/admin.js';
+import type { NodeAnswer } from '../../telemetry/cluster-health.js';
+import { adminAddressOf, requestDebugPage, textOf } from '../admin-client.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { type ConnectionArgs, type ConnectionFlags, DRY_RUN, parseConnection, WAIT, WAIT_DEFAULT, WAITING_OPTIONS, YES } from '../connection.js';
+import { ATTEMPT_LIMIT_MS } from '../inspect.js';
 import { type Column, print, renderTable } from '../output.js';
 import { type StoreSession, withSession } from '../session.js';
 import { bestOf, leaderOf } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
+import { inspect } from './cluster.js';
+import type { JoiningStore } from './init.js';
 
 const NAME = { type: 'string', demandOption: true, describe: "Member name, as shown by 'member list'" } as const;
 
@@ -19,12 +27,14 @@ const UUID_SHOWN = 8;
 
 /** The polling interval while a store restarts to rejoin. */
 const POLL_EVERY_MS = 250;
+/** The time for finding the nodes whose config names a former member. */
+const SEARCH_LIMIT_MS = 2_000;
 
 /** `seqctl member ...` */
 export function memberCommand(streams: Streams, choose: Choose): Command {
   return defineCommand((command) => {
     const group = command.options(WAITING_OPTIONS);
-    for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate]) add(group, streams, choose);
+    for (const add of [addList, addAdd, addPromote, addRemove, addReplace, addUpdate, addConfig]) add(group, streams, choose);
     return group.example('$0 member add store-4 10.0.0.4:7071', 'Add a running StoreSvr to the cluster');
   });
 }
@@ -156,6 +166,33 @@ function addUpdate(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
   );
 }
 
+function addConfig(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
+  group.command(
+    'config <name> [addr]',
+    'Write the config file of a new or replacement StoreSvr',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('name', { type: 'string', demandOption: true, describe: 'Name of the store' })
+        .positional('addr', { type: 'string', describe: 'Its host:port (default: the address that it had)' })
+        .option('out', { type: 'string', demandOption: true, describe: 'Output file (must not exist)', requiresArg: true })
+        .option('from', { type: 'string', describe: 'Config file of any store, from which to copy TLS and timing settings', requiresArg: true })
+        .option('peer-address', { type: 'string', describe: 'Its host:port for other StoreSvrs (default: as before, or PORT+10)', requiresArg: true })
+        .option('data-dir', { type: 'string', describe: 'Its data directory (default: as in --from, or /var/lib/seqsvr/NAME)', requiresArg: true })
+        .example('$0 member config store-2 --from store-2.yaml --out new.yaml', 'Prepare store-2 to rejoin after its disk was replaced')
+        .example('$0 member config store-4 10.0.0.4:7071 --out store-4.yaml', 'Prepare a store on a new machine'),
+    (args) =>
+      choose(async () => {
+        const store = {
+          name: parseName(args.name, 'NAME'),
+          address: args.addr === undefined ? undefined : parseTarget(args.addr, 'ADDR'),
+          peerAddress: args['peer-address'] === undefined ? undefined : parseTarget(args['peer-address'], '--peer-address'),
+          dataDir: args['data-dir'],
+        };
+        return memberConfig({ ...parseConnection(args), ...store, from: args.from, out: args.out }, streams);
+      }),
+  );
+}
+
 type MemberArgs = ConnectionArgs & { readonly name: string; readonly isDryRun: boolean };
 
 /** `seqctl member list`. Without a leader, it uses the store with the highest applied index. */
@@ -227,14 +264,16 @@ function memberPromote(args: MemberArgs, streams: Streams): Promise<number> {
 function memberRemove(args: MemberArgs & { readonly waits: boolean; readonly isConfirmed: boolean }, streams: Streams): Promise<number> {
   const name = parseName(args.name, 'NAME');
   return withSession(args, streams, async (session) => {
-    const { id, nodeUuid } = await session.member(name);
-    const consequence = `this permanently removes ${name} (id ${id}): its process exits, and its data directory cannot be used again`;
+    const { id, nodeUuid, address } = await session.member(name);
+    const { members: before } = await session.list();
+    const consequence = `this removes ${name} (id ${id}) for good: its data directory never counts again, and its process ends`;
     if (args.isDryRun) return printDryRun(streams, args, { command: 'member remove', change: consequence });
     await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     const isRemoved = (members: readonly StoreMember[]): boolean => members.every((member) => member.id !== id);
     await session.change((channel, options) => channel.call(Admin.removeMember, { name }, options), isRemoved);
     if (args.waits) await session.until(`the removal of ${name}`, (members) => (isRemoved(members) ? undefined : `${name} is still leaving`));
     print(streams.output, args.output, { kind: 'MemberRemoved', body: { member: { name, id, nodeUuid } }, table: `${name} (id ${id}) is removed\n` });
+    await reportStaleConfigs(args, streams, { address, members: before });
     return EXIT.ok;
   });
 }
@@ -428,8 +467,28 @@ function memberReplace(args: ReplaceArgs, streams: Streams): Promise<number> {
       );
     }
     if (args.waits) await session.until(`the replacement of ${name}`, (now) => replacementProgress(now, { old, isNew, joining }));
-    return printMember(session, streams, { args, kind: 'MemberReplaced', is: isNew });
+    await printMember(session, streams, { args, kind: 'MemberReplaced', is: isNew });
+    if (joining.address !== old.address) await reportStaleConfigs(args, streams, { address: old.address, members: [...members, joining] });
+    return EXIT.ok;
   });
+}
+
+/** Lists the files that still name `address`. It asks the other members, because the endpoint may be the one that left. */
+async function reportStaleConfigs(
+  args: ConnectionArgs,
+  { output }: Streams,
+  { address, members }: { readonly address: string; readonly members: readonly Pick<StoreMember, 'address'>[] },
+): Promise<void> {
+  const endpoints = members.map((member) => member.address).filter((other) => other !== address);
+  for (const line of await staleConfigAdvice({ ...args, endpoints }, address)) output.talk(line);
+}
+
+/** Explains how a member that lost its data comes back. */
+function rejoinAdvice({ name, address, peerAddress }: StoreMember): string {
+  return (
+    `start it with an empty dataDir and four changes to its config: remove 'nodeId', and add 'join: true', 'advertise: ${address}' ` +
+    `and 'peerAdvertise: ${peerAddress}' ('seqctl member config ${name} --from OLD.yaml --out NEW.yaml' writes that file)`
+  );
 }
 
 /** Whether an earlier invocation of the same command added this member. */
@@ -514,7 +573,7 @@ async function requireReplaceable(session: StoreSession, { old, clusterId }: Pic
   if (status === undefined) {
     throw new SeqError(
       'UNAVAILABLE',
-      `${name} does not answer at ${address} (${why}): start it; when its data is lost, with 'join: true' in its config and an empty dataDir; ${elsewhere}`,
+      `${name} does not answer at ${address} (${why}): start it; if its data is lost, ${rejoinAdvice(old)}; ${elsewhere}`,
       { definite: true },
     );
   }
@@ -522,6 +581,9 @@ async function requireReplaceable(session: StoreSession, { old, clusterId }: Pic
   requireSameCluster(status, { address, clusterId });
   if (store.quarantine === undefined && store.nodeUuid === old.nodeUuid) {
     throw new SeqError('INVALID_ARGUMENT', `${name} at ${address} needs no new data: its data is sound, and it is a ${store.standing}; ${elsewhere}`);
+  }
+  if (store.quarantine === undefined && store.nodeId === old.id) {
+    throw new SeqError('INVALID_ARGUMENT', `${name} lost its data, so it cannot return as node ${old.id}: stop it, then ${rejoinAdvice(old)}`);
   }
   return store;
 }
@@ -568,9 +630,13 @@ async function fetchJoiningMember(
     why = reason;
   });
   if (status === undefined) {
-    throw new SeqError('UNAVAILABLE', `${name} does not answer at ${address} (${why}): start it there first, with 'join: true' in its config`, {
-      definite: true,
-    });
+    throw new SeqError(
+      'UNAVAILABLE',
+      `${name} does not answer at ${address} (${why}): start it there first, with 'join: true' in its config ('seqctl member config ${name} ${address} --out FILE' writes one)`,
+      {
+        definite: true,
+      },
+    );
   }
   const store = storeOf(status, address);
   requireSameCluster(status, expected);
@@ -612,4 +678,79 @@ function requireJoinable({ standing, quarantine }: StoreStatus, { name, address 
       `${name} at ${address} was removed with the data that it has: give it an empty dataDir and 'join: true' in its config, and start it again`,
     );
   }
+}
+
+/** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
+async function memberConfig(
+  args: ConnectionArgs & Omit<JoiningStore, 'template'> & { readonly from: string | undefined; readonly out: string },
+  streams: Streams,
+): Promise<number> {
+  // Loaded on demand, because only this subcommand needs the config schema.
+  const { joiningConfig, storeConfigOf } = await import('./init.js');
+  const { name, from, out } = args;
+  const { output } = streams;
+  const template = from === undefined ? undefined : { file: from, text: readTextFile(from, 'config file') };
+  return withSession(args, streams, async ({ finder }) => {
+    const best = bestOf(await finder.search());
+    if (best?.store.geometry === undefined) throw new SeqError('UNAVAILABLE', 'no store that answers is a member of a cluster', { definite: true });
+    const { members, geometry } = best.store;
+    const { clusterId } = best.status;
+    const text = joiningConfig({ ...args, template }, { clusterId, geometry, members, hasTls: args.tls !== undefined });
+    const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
+    writeNew(out, text);
+    print(output, args.output, { kind: 'MemberConfig', body: { clusterId, name, file: out }, table: `${out}\n` });
+    if (tls !== undefined) output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);
+    output.talk(`on the machine of ${name}, make sure that ${dataDir} is empty, and run: seqsvr start --config ${out}`);
+    const old = members.find((member) => member.name === name);
+    if (old !== undefined) output.talk(`then: seqctl member replace ${name}${old.address === advertise ? '' : ` ${name} ${advertise}`}`);
+    else output.talk(`then: seqctl member add ${name} ${advertise}, or to take the place of OLD: seqctl member replace OLD ${name} ${advertise}`);
+    return EXIT.ok;
+  });
+}
+
+function writeNew(file: string, text: string): void {
+  try {
+    writeFileSync(file, text, { flag: 'wx', mode: 0o640 });
+  } catch (cause) {
+    throw hasCode(cause, 'EEXIST') ? new RefusedError(`nothing was written: ${file} is there already, and may be in use`, { cause }) : cause;
+  }
+}
+
+/**
+ * Tells the operator which config files still name the address of a former member. It reads the config that each node
+ * started with from the node's admin port, and lists the nodes where that fails.
+ */
+async function staleConfigAdvice(args: ConnectionArgs, address: string): Promise<string[]> {
+  const elsewhere = `remove ${address} from client endpoints, SEQSVR_ENDPOINTS and seqctl contexts, and its node from the Prometheus targets`;
+  const inspection = await inspect({ ...args, timeoutMs: SEARCH_LIMIT_MS }).catch(unlessBug);
+  if (inspection === undefined) return [`check 'stores' in the config of each AllocSvr for ${address}`, elsewhere];
+  const nodes = await Promise.all(inspection.answers.map(async (answer) => ({ ...answer, named: await storesNamedBy(answer, args) })));
+  const line = (role: string, isNamed: boolean | undefined, text: (names: string) => string): string[] => {
+    const found = nodes.filter(
+      (node) => node.address !== address && (node.status?.role?.$case ?? 'alloc') === role && node.named?.includes(address) === isNamed,
+    );
+    return found.length === 0 ? [] : [text(found.map((node) => node.status?.name ?? node.address).join(', '))];
+  };
+  return [
+    ...line('alloc', true, (names) => `'stores' in the config of ${names} still names ${address}: update it; no restart is needed`),
+    ...line('alloc', undefined, (names) => `the config of ${names} could not be read: check whether 'stores' names ${address}`),
+    ...line('store', true, (names) => `'members' in the config of ${names} still names ${address}: leave it, as members use the committed list`),
+    elsewhere,
+  ];
+}
+
+/** Resolves to `undefined` if the node's config cannot be read. */
+async function storesNamedBy(answer: NodeAnswer, { tls }: ConnectionArgs): Promise<readonly string[] | undefined> {
+  const admin = adminAddressOf(answer);
+  if (admin === undefined) return undefined;
+  return requestDebugPage({ admin, path: '/debug/config', tls, timeoutMs: ATTEMPT_LIMIT_MS, clock: systemClock }, async (response) => {
+    const { config } = JSON.parse(await textOf(response)) as { config: { stores?: string[]; members?: { address: string }[] } };
+    return config.stores ?? config.members?.map(({ address }) => address);
+  }).catch(unlessBug);
+}
+
+/** The membership has already changed, so an unreachable node must not make the command fail. */
+function unlessBug(error: unknown): undefined {
+  if (!SeqError.is(error)) throw error;
+  return undefined;
 }

@@ -14,8 +14,9 @@ import { ExitReporter } from '../../daemon/workers.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc } from '../../rpc/server/server.js';
 import { StoreClient } from '../../store/client/client.js';
+import type { Inspection } from '../../telemetry/cluster-health.js';
 import { DEFAULT_PORT } from '../connection.js';
-import { inspectCluster, type Inspection } from '../inspect.js';
+import { inspectCluster } from '../inspect.js';
 import { type Output, renderTable } from '../output.js';
 import { checkDataDir, type DataDirWatch, makeFolder, watchDataDir, withPathErrors } from './data-dir.js';
 import {

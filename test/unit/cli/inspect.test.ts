@@ -1,7 +1,8 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
-import { type Inspection, type NodeAnswer, requireAccess } from '../../../src/cli/inspect.js';
+import { requireAccess } from '../../../src/cli/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../src/model/geometry.js';
+import type { Inspection, NodeAnswer } from '../../../src/telemetry/cluster-health.js';
 
 describe('what the nodes of a cluster told', () => {
   const table = { version: { generation: 7, value: 3 }, geometry: DEFAULT_GEOMETRY, allocs: [], stores: [], runs: [] };

@@ -1,8 +1,8 @@
 import { expect } from 'chai';
 import { infoOf, infoText } from '../../../../src/cli/commands/cluster.js';
-import type { NodeAnswer } from '../../../../src/cli/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { toEpoch } from '../../../../src/model/ids.js';
+import type { NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const TABLE = {
   version: { generation: 7, value: 3 },

@@ -1,10 +1,9 @@
 import { expect } from 'chai';
-import { type ClusterView, viewOf } from '../../../../src/cli/commands/cluster.js';
-import type { NodeAnswer } from '../../../../src/cli/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
 import type { StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { type ClusterView, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
 const ALLOCS = [1, 2].map((id) => ({ id: parseAllocId(`alloc-${id}`), address: `a:${id}`, zone: '' }));

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { endpointRow } from '../../../../src/cli/commands/endpoint.js';
-import type { NodeAnswer } from '../../../../src/cli/inspect.js';
 import type { StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import type { NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const STORE: StoreStatus = {
   nodeId: 1,

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import { exitOfHealth, type Health, combinedHealth } from '../../../../src/cli/inspect.js';
+import { exitOfHealth, combinedHealth } from '../../../../src/cli/inspect.js';
+import type { Health } from '../../../../src/telemetry/cluster-health.js';
 
 describe('health', () => {
   const rows: readonly [readonly Health[], Health, number][] = [

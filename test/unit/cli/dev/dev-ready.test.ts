@@ -1,9 +1,9 @@
 import { expect } from 'chai';
 import { whyNotServing } from '../../../../src/cli/dev/dev.js';
-import type { NodeAnswer } from '../../../../src/cli/inspect.js';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable, SectionRange } from '../../../../src/model/routing.js';
+import type { NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const TOLD = [
   { name: 'alloc-1', address: 'a:1' },

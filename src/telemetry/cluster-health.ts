@@ -1,0 +1,275 @@
+import { type Clock, isoTime } from '../base/clock.js';
+import { type ErrorCode, SeqError } from '../base/errors.js';
+import type { RoutingTable } from '../model/routing.js';
+import type { ChannelPool } from '../rpc/client/channel-pool.js';
+import { versionToWire } from '../rpc/codec/model.js';
+import { AdminServiceService, type AllocMember, type GetStatusResponse, type StoreMember, type StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { Version } from '../rpc/gen/seqsvr/v1/common.js';
+
+/** A node's status, or the error from requesting it. */
+export interface NodeAnswer {
+  readonly address: string;
+  readonly status: GetStatusResponse | undefined;
+  /** Empty if the node responded. */
+  readonly error: string;
+  readonly code?: ErrorCode;
+}
+
+/** The routing table from one node and the status of every node. */
+export interface Inspection {
+  readonly table: RoutingTable;
+  readonly answers: readonly NodeAnswer[];
+}
+
+export interface QueryOptions {
+  readonly pool: ChannelPool;
+  readonly clock: Clock;
+  /** The timeout for all calls together. */
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The health of a node or a cluster. A boolean would not distinguish impaired service, no service and no information. */
+export type Health = 'healthy' | 'degraded' | 'unavailable' | 'unknown';
+
+/**
+ * - healthy: all nodes respond, and every section is served.
+ * - degraded: numbers are issued, but a node is down, a section has no owner, the arbiter is paused, or a recovery has
+ *   left a single store.
+ * - unavailable: no AllocSvr is serving.
+ * - unknown: AllocSvrs are serving, but no store responded, so raises may be failing.
+ */
+type ClusterHealth = Health;
+
+/** One row of `seqctl cluster status`. Unknown or inapplicable values are `undefined` and omitted from JSON. */
+export interface NodeView {
+  readonly name: string;
+  readonly role: 'store' | 'alloc';
+  readonly address: string;
+  /**
+   * - A member: its Raft role, 'learner', 'leaving', 'quarantined', or 'replaced' (it has another data directory).
+   * - A store that is not a member: 'joining' or 'removed'.
+   * - An AllocSvr: 'serving', 'noLease' or 'gone'.
+   * - Any node: 'unreachable'.
+   */
+  readonly state: string;
+  readonly term?: bigint | undefined;
+  readonly commitIndex?: bigint | undefined;
+  readonly appliedIndex?: bigint | undefined;
+  /** How many entries the store is behind, according to the leader. */
+  readonly lag?: bigint | undefined;
+  /** How many sections an AllocSvr owns. */
+  readonly sections?: number | undefined;
+  readonly version: string | undefined;
+  readonly pid: number | undefined;
+  readonly uptimeMs: number | undefined;
+  /** Why the node did not respond, or why it is quarantined. */
+  readonly error: string | undefined;
+}
+
+export interface ClusterView {
+  readonly clusterId: string;
+  readonly health: ClusterHealth;
+  /** One sentence per problem. */
+  readonly problems: readonly string[];
+  /** Alarms alone do not make a cluster unhealthy. */
+  readonly alarmCount: number;
+  readonly routingVersion: Version;
+  readonly nodes: readonly NodeView[];
+  /** The number of sections that no AllocSvr serves. `undefined` if no store responded. */
+  readonly unassignedCount: number | undefined;
+  /** `undefined` unless the arbiter is paused. `since` is an ISO time, if the store knows it. */
+  readonly pause: { readonly reason: string; readonly since: string | undefined } | undefined;
+  /** The command for the most urgent problem. `undefined` if nothing needs attention. */
+  readonly next: NextStep | undefined;
+}
+
+interface NextStep {
+  /** The operator fills in words in capitals. */
+  readonly command: string;
+  readonly why: string;
+}
+
+/** Asks the nodes concurrently. A node that fails has its error in its answer. */
+export function fetchStatuses(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
+  return Promise.all(
+    addresses.map(async (address) => {
+      try {
+        const status = await options.pool
+          .to(address)
+          .call(AdminServiceService.getStatus, {}, { timeoutMs: options.timeoutMs, signal: options.signal });
+        return { address, status, error: '' };
+      } catch (error) {
+        if (!SeqError.is(error)) throw error;
+        return { address, status: undefined, error: error.message, code: error.code };
+      }
+    }),
+  );
+}
+
+/** Derives the node rows and the overall health from an inspection. */
+export function viewOf({ table, answers }: Inspection): ClusterView {
+  const byAddress = new Map(answers.map((answer) => [answer.address, answer]));
+  const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
+  // Two stores may briefly both claim leadership. The higher term wins.
+  const leader = stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term))[0];
+  // A quarantined or joining store has no cluster state.
+  const informed = stores.filter(({ quarantine, standing }) => quarantine === undefined && standing !== 'joining');
+  const known = leader ?? informed.sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
+
+  const members = storesOf(known, table.stores);
+  const storeRows = members.map((member) => storeRow(member, byAddress.get(member.address), leader));
+  storeRows.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow));
+  const allocRows = allocsOf(known, table.allocs).map((member) => allocRow(member, byAddress.get(member.address)));
+  const nodes = [...storeRows, ...allocRows];
+  const pause = known?.pause && {
+    reason: known.pause.reason,
+    since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
+  };
+  const alarmCount = answers.reduce((sum, { status }) => sum + (status?.alarms.length ?? 0), 0);
+  const problems = [
+    ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
+    ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
+    ...nodes.flatMap(problemOf),
+    ...(pause === undefined ? [] : [pauseText(pause)]),
+    ...(isLoneSurvivor(known) ? ['only one store is left after a recovery: if its disk fails, the cluster is lost'] : []),
+  ];
+  return {
+    clusterId: answers.map(({ status }) => status?.clusterId ?? '').find((id) => id !== '') ?? '',
+    health: healthOf({ isServed: allocRows.some(({ state }) => state === 'serving'), isStoreKnown: known !== undefined, problems }),
+    problems,
+    alarmCount,
+    routingVersion: versionToWire(table.version),
+    nodes,
+    unassignedCount: known?.unassignedCount,
+    pause,
+    next:
+      stepToServe(leader, nodes) ??
+      stepToRepair(leader, nodes) ??
+      (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
+  };
+}
+
+function pauseText({ reason, since }: NonNullable<ClusterView['pause']>): string {
+  const details = [since === undefined ? '' : ` since ${since}`, reason === '' ? '' : ` (${reason})`].join('');
+  return `the arbiter is paused${details}: the sections of a failed AllocSvr get no new owner`;
+}
+
+/** A cluster that was bootstrapped with one store is as its operator wants it, and does not count. */
+function isLoneSurvivor(store: StoreStatus | undefined): boolean {
+  return store?.isRecovered === true && store.members.filter(({ role }) => role !== 'learner').length === 1;
+}
+
+/** The next step if some uids get no numbers, or would get none after a failure. Causes come before their effects. */
+function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
+  const down = (role: NodeView['role']): NodeView | undefined => nodes.find((node) => node.role === role && node.state === 'unreachable');
+  if (leader === undefined) {
+    const store = down('store');
+    return store === undefined ? { command: 'seqctl member list -o wide', why: 'to see which stores can vote' } : startStep(store);
+  }
+  if (leader.pause !== undefined) return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
+  if (!nodes.some(({ state }) => state === 'serving' || state === 'noLease')) return startStep(down('alloc') ?? { name: 'an AllocSvr' });
+  return leader.unassignedCount > 0 ? { command: 'seqctl arbiter status', why: 'to see why sections get no owner' } : undefined;
+}
+
+/** The next step that restores redundancy. Stores come first in `nodes`, so they are repaired first. */
+function stepToRepair(leader: StoreStatus | undefined, nodes: readonly NodeView[]): NextStep | undefined {
+  for (const node of nodes) {
+    const { name, state, address } = node;
+    if (state === 'unreachable') return startStep(node);
+    if (state === 'quarantined' || state === 'replaced')
+      return { command: `seqctl member replace ${name}`, why: `to let ${name} rejoin with new data` };
+    if (state === 'noLease')
+      return { command: 'seqctl check network', why: `on the machine of ${name} (${address}), to see whether it reaches the stores` };
+  }
+  return isLoneSurvivor(leader)
+    ? { command: 'seqctl member config NAME HOST:PORT --out FILE', why: 'to prepare each of two more stores' }
+    : undefined;
+}
+
+function startStep({ name, role }: { readonly name: string; readonly role?: NodeView['role'] }): NextStep {
+  const ifLost = {
+    store: ` (if its data is lost: 'seqctl member config ${name} --out FILE')`,
+    alloc: ` (if it is gone for good: 'seqctl alloc remove ${name}')`,
+  };
+  return { command: 'seqsvr start --config FILE', why: `to start ${name} on its machine${role === undefined ? '' : ifLost[role]}` };
+}
+
+function healthOf(facts: { readonly isServed: boolean; readonly isStoreKnown: boolean; readonly problems: readonly string[] }): ClusterHealth {
+  if (!facts.isServed) return 'unavailable';
+  if (!facts.isStoreKnown) return 'unknown';
+  return facts.problems.length > 0 ? 'degraded' : 'healthy';
+}
+
+function problemOf(node: NodeView): string[] {
+  if (node.state === 'unreachable') return [`${node.name} does not answer: ${node.error}`];
+  if (node.state === 'quarantined') return [`${node.name} is quarantined: ${node.error}`];
+  if (node.state === 'replaced') return [`another data directory answers in the place of ${node.name}: see 'seqctl member replace'`];
+  if (node.state === 'noLease') return [`${node.name} holds no lease`];
+  return [];
+}
+
+type StoreName = Pick<StoreMember, 'id' | 'name' | 'address'> & { readonly role?: string; readonly nodeUuid?: string };
+type AllocName = Pick<AllocMember, 'id' | 'address' | 'state'>;
+
+/** Returns the members that the stores report, or those of the routing table if no store responded. */
+function storesOf(known: StoreStatus | undefined, listed: readonly StoreName[]): StoreName[] {
+  const stores = known === undefined || known.members.length === 0 ? [...listed] : known.members;
+  return [...stores].sort((one, other) => one.id - other.id);
+}
+
+function allocsOf(known: StoreStatus | undefined, listed: readonly Pick<AllocMember, 'id' | 'address'>[]): AllocName[] {
+  const allocs = known === undefined ? listed.map(({ id, address }) => ({ id, address, state: 'joined' })) : known.allocs;
+  return [...allocs].sort((one, other) => one.id.localeCompare(other.id, 'en', { numeric: true }));
+}
+
+function storeRow(member: StoreName, answer: NodeAnswer | undefined, leader: StoreStatus | undefined): NodeView {
+  const status = answer?.status;
+  const store = status?.role?.$case === 'store' ? status.role.value : undefined;
+  const match = leader?.members.find(({ id }) => id === member.id)?.matchIndex ?? 0n;
+  const isLeader = leader !== undefined && leader.nodeId === member.id;
+  return {
+    ...baseRow({ name: member.name, role: 'store', address: member.address }, status, answer),
+    ...(store?.quarantine === undefined ? {} : { error: store.quarantine.reason }),
+    state: store === undefined ? 'unreachable' : storeState(member, store),
+    term: store?.term,
+    commitIndex: store?.commitIndex,
+    appliedIndex: store?.appliedIndex,
+    lag: isLeader ? 0n : leader === undefined || match === 0n ? undefined : leader.lastIndex - match,
+  };
+}
+
+function storeState({ role, nodeUuid }: StoreName, store: StoreStatus): string {
+  if (store.quarantine !== undefined) return 'quarantined';
+  if (nodeUuid !== undefined && nodeUuid !== '' && store.nodeUuid !== nodeUuid) return 'replaced';
+  return role === 'learner' || role === 'leaving' ? role : store.raftRole;
+}
+
+/** Describes a store that is waiting to join or was removed. Such a store does not affect cluster health. */
+function nonMemberRow(answer: NodeAnswer): NodeView[] {
+  const { address, status } = answer;
+  if (status?.role?.$case !== 'store') return [];
+  const { standing, term } = status.role.value;
+  return [{ ...baseRow({ name: status.name, role: 'store', address }, status, answer), state: standing === 'joining' ? 'joining' : 'removed', term }];
+}
+
+function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
+  const status = answer?.status;
+  const alloc = status?.role?.$case === 'alloc' ? status.role.value : undefined;
+  const absent = member.state === 'gone' ? 'gone' : 'unreachable';
+  return {
+    ...baseRow({ name: member.id, role: 'alloc', address: member.address }, status, answer),
+    state: alloc === undefined ? absent : alloc.isServing ? 'serving' : 'noLease',
+    sections: alloc?.sectionCount,
+  };
+}
+
+function baseRow(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetStatusResponse | undefined, answer: NodeAnswer | undefined) {
+  return {
+    ...node,
+    version: status?.version,
+    pid: status?.pid,
+    uptimeMs: status === undefined ? undefined : Number(status.uptimeMs),
+    error: status === undefined ? (answer?.error ?? 'it was not asked') : undefined,
+  };
+}
