@@ -1,11 +1,12 @@
-import { assert } from '../base/assert.js';
 import { type Clock, type Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { EventThrottle } from '../base/observer.js';
 import type { UnderWay } from '../base/under-way.js';
 import type { Geometry } from '../model/geometry.js';
 import { type AllocId, type Incarnation, type SectionId, type Seq, toSeq } from '../model/ids.js';
+import { keysNotServedError, locateKey } from '../model/keys.js';
 import type { RoutingTable } from '../model/routing.js';
+import { isNewer, type Version } from '../model/version.js';
 import type { Assignment, Registration } from '../store/client/client.js';
 import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
 import type { OwnedSections } from './counters/owned-sections.js';
@@ -15,8 +16,21 @@ import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
 import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
+import type { StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
-import type { AllocationRequest, Confirmed, Current, WaitContext, RoutingUpdatesSent, Allocation } from './types.js';
+import type {
+  Allocation,
+  AllocationRequest,
+  Confirmed,
+  CounterLocation,
+  Current,
+  ReservationRef,
+  Reserved,
+  RoutingUpdatesSent,
+  Settled,
+  Stability,
+  WaitContext,
+} from './types.js';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;
@@ -30,7 +44,8 @@ const MOVING_RETRY_AFTER_MS = 20;
 const MOVE_WAIT_MAX_MS = INSTALL_LIMIT_MS + 200;
 
 type CurrentRequest = Omit<AllocationRequest, 'count'>;
-type AdvanceRequest = Pick<AllocationRequest, 'section' | 'slot'> & { readonly to: bigint };
+type AdvanceRequest = CounterLocation & { readonly to: bigint };
+type ReserveRequest = CurrentRequest & ReservationRef;
 
 /** An operation on a counter that could not be answered immediately. */
 interface BlockedOperation<Answer> {
@@ -56,6 +71,9 @@ export class AllocNode {
   readonly sections: OwnedSections;
   readonly routing: RoutingState;
   readonly sender: HandoffSender;
+  readonly stability: StabilityTracker;
+  /** Called after each settle, which may have raised the counter's stable number. */
+  onSettled: (counter: CounterLocation) => void = () => undefined;
   /** Numbers handed out since the process started. FrameServer adds those of the fast path. */
   handedOutCount = 0;
   readonly #clock: Clock;
@@ -78,6 +96,7 @@ export class AllocNode {
     this.guard = this.#ownership.guard;
     this.sections = this.#ownership.sections;
     this.routing = this.#ownership.routing;
+    this.stability = this.#ownership.stability;
     this.sender = this.#ownership.handoffs.sender;
     this.#advanceLimiter = new AdvanceLimiter(options.clock, options.limits ?? DEFAULT_ADVANCE_LIMITS);
   }
@@ -109,11 +128,7 @@ export class AllocNode {
       this.#waitAndRetry(context, {
         section: request.section,
         attempt: () => this.tryNext(request, this.#clock.now(), confirmed),
-        waitForRaise: (allocator) => {
-          const { section, epoch } = allocator;
-          this.#emptyWindows.emit((leftOutCount) => this.#observe({ type: 'windowEmpty', section, epoch, leftOutCount }));
-          return allocator.waitForWindow({ slot: request.slot, count: request.count, deadlineMs: context.deadlineMs });
-        },
+        waitForRaise: (allocator) => this.#waitForWindow(allocator, request, context),
       })
     );
   }
@@ -122,10 +137,9 @@ export class AllocNode {
   tryNext({ section, slot, count, floor }: AllocationRequest, now: Instant, confirmed?: Confirmed): Allocation | undefined {
     const allocator = this.#allocatorFor(section, now, confirmed);
     if (allocator === undefined) return undefined;
-    if (floor > 0n) this.#checkFloor({ allocator, floor, current: allocator.current(slot).seq });
-    const first = count > FREE_COUNT_MAX ? this.#advanceLimiter.take(allocator, slot, count) : allocator.take(slot, count);
+    const first = this.#take(allocator, { slot, count, floor });
     if (first === undefined) return undefined;
-    this.handedOutCount += count;
+    this.stability.stamp(section, slot);
     return { first, last: toSeq(first + BigInt(count - 1)), epoch: allocator.epoch };
   }
 
@@ -141,7 +155,8 @@ export class AllocNode {
     if (allocator === undefined) return undefined;
     const { seq, exact } = allocator.current(slot);
     this.#checkFloor({ allocator, floor, current: seq });
-    return { seq, exact, epoch: allocator.epoch };
+    // The last number of a key slot may belong to another key.
+    return { seq, exact: exact && !allocator.isKeySection, epoch: allocator.epoch };
   }
 
   /**
@@ -153,10 +168,65 @@ export class AllocNode {
       const allocator = this.#allocatorFor(section, this.#clock.now(), confirmed);
       if (allocator === undefined) return undefined;
       const seq = this.#advanceLimiter.advance(allocator, slot, to);
-      return seq === undefined ? undefined : { seq, exact: true, epoch: allocator.epoch };
+      if (seq === undefined) return undefined;
+      // An import may still be storing records under the numbers that it skipped.
+      this.stability.stamp(section, slot);
+      return { seq, exact: true, epoch: allocator.epoch };
     };
     const waitForRaise = (allocator: SectionAllocator): Promise<void> => allocator.waitForAdvance({ slot, to, deadlineMs: context.deadlineMs });
     return attempt() ?? this.#waitAndRetry(context, { section, attempt, waitForRaise });
+  }
+
+  /** Hands out one number and holds the stable number below it. A repeated id gets the same number. Waits like next(). */
+  reserve(request: ReserveRequest, context: WaitContext, confirmed?: Confirmed): Reserved | Promise<Reserved> {
+    const attempt = (): Reserved | undefined => this.tryReserve(request, this.#clock.now(), confirmed);
+    const waitForRaise = (allocator: SectionAllocator): Promise<void> => this.#waitForWindow(allocator, { slot: request.slot, count: 1 }, context);
+    return attempt() ?? this.#waitAndRetry(context, { section: request.section, attempt, waitForRaise });
+  }
+
+  /** Returns `undefined` if the call must wait. Read `now` AFTER the request has arrived. */
+  tryReserve(request: ReserveRequest, now: Instant, confirmed?: Confirmed): Reserved | undefined {
+    const allocator = this.#allocatorFor(request.section, now, confirmed);
+    const { slot, floor } = request;
+    return allocator && this.stability.reserve(allocator, request, now, () => this.#take(allocator, { slot, count: 1, floor }));
+  }
+
+  /** Ends a reservation and says whether it was in time. Returns a promise only if the section is moving. */
+  settle(request: ReservationRef, context: WaitContext, confirmed?: Confirmed): Settled | Promise<Settled> {
+    const attempt = (): Settled | undefined => this.trySettle(request, this.#clock.now(), confirmed);
+    return attempt() ?? this.#waitAndRetry(context, { section: request.section, attempt });
+  }
+
+  /** Returns `undefined` if the section is moving. Read `now` AFTER the request has arrived. */
+  trySettle(request: ReservationRef, now: Instant, confirmed?: Confirmed): Settled | undefined {
+    const allocator = this.#allocatorFor(request.section, now, confirmed);
+    if (allocator === undefined) return undefined;
+    const settled = this.stability.settle(allocator, request, now);
+    this.onSettled(request);
+    return settled;
+  }
+
+  /** Returns how far readers of a counter may go. Returns a promise only if the section is moving. */
+  stable(counter: CounterLocation, context: WaitContext, confirmed?: Confirmed): Stability | Promise<Stability> {
+    const attempt = (): Stability | undefined => this.tryStable(counter, this.#clock.now(), confirmed);
+    return attempt() ?? this.#waitAndRetry(context, { section: counter.section, attempt });
+  }
+
+  /** Returns `undefined` if the section is moving. Read `now` AFTER the request has arrived. */
+  tryStable({ section, slot }: CounterLocation, now: Instant, confirmed?: Confirmed): Stability | undefined {
+    const allocator = this.#allocatorFor(section, now, confirmed);
+    return allocator && this.stability.stabilityOf(allocator, slot, now);
+  }
+
+  /**
+   * Finds the counter of a key. Throws INVALID_ARGUMENT for a bad key or if the set serves no keys, but UNAVAILABLE if
+   * key slots may be about to arrive with `known`, the version of the caller's table.
+   */
+  locateKey(key: Uint8Array, known: Version): CounterLocation {
+    const { table } = this.routing;
+    if (table === undefined || (table.keySlots === undefined && isNewer(known, table.version)))
+      throw starting('this AllocSvr has no routing table with key slots yet');
+    return locateKey(table, key);
   }
 
   /**
@@ -222,6 +292,10 @@ export class AllocNode {
     return sectionStatsOf(this.opened);
   }
 
+  get stabilityStats(): StabilityStats {
+    return this.stability.statsAt(this.#clock.now());
+  }
+
   get underWay(): UnderWay {
     return { waiters: this.#waiterCount, ...this.#ownership.underWay };
   }
@@ -229,6 +303,20 @@ export class AllocNode {
   /** Number of calls that the AdvanceLimiter rejected. */
   get burnRefusedCount(): number {
     return this.#advanceLimiter.refusedCount;
+  }
+
+  /** Returns the first of `count` numbers, or `undefined` if the window is too small. */
+  #take(allocator: SectionAllocator, { slot, count, floor }: Omit<AllocationRequest, 'section'>): Seq | undefined {
+    if (floor > 0n) this.#checkFloor({ allocator, floor, current: allocator.current(slot).seq });
+    const first = count > FREE_COUNT_MAX ? this.#advanceLimiter.take(allocator, slot, count) : allocator.take(slot, count);
+    if (first !== undefined) this.handedOutCount += count;
+    return first;
+  }
+
+  #waitForWindow(allocator: SectionAllocator, { slot, count }: Pick<AllocationRequest, 'slot' | 'count'>, context: WaitContext): Promise<void> {
+    const { section, epoch } = allocator;
+    this.#emptyWindows.emit((leftOutCount) => this.#observe({ type: 'windowEmpty', section, epoch, leftOutCount }));
+    return allocator.waitForWindow({ slot, count, deadlineMs: context.deadlineMs });
   }
 
   /** The one loop in which operations wait. Call it synchronously after an attempt has returned `undefined`. */
@@ -285,6 +373,8 @@ export class AllocNode {
     const refusal = this.guard.refusalAt(now);
     if (refusal !== undefined) throw refusal;
     const allocator = this.sections.get(section);
+    // The set may have retired its key slots while the call was waiting.
+    if (allocator?.isKeySection && this.table?.keySlots?.isRetired) throw keysNotServedError(this.table);
     if (confirmed !== undefined) return confirmedAllocator(confirmed, section, allocator);
     if (allocator?.isOpen) return allocator;
     if (this.#ownership.isMoving(section)) return undefined;
@@ -308,14 +398,18 @@ export class AllocNode {
     const { section, epoch } = allocator;
     this.#floorAlarms.emit((leftOutCount) => this.#observe({ type: 'floorAboveCurrent', section, epoch, floor, current, leftOutCount }));
     this.#ownership.fence.suspect(allocator);
-    throw unavailable(`the caller has seen ${floor}, but section ${section} stands at ${current} for this uid`, RETRY_AFTER_MS);
+    throw unavailable(
+      `the caller has seen ${floor}, but section ${section} stands at ${current} for this ${allocator.isKeySection ? 'key' : 'uid'}`,
+      RETRY_AFTER_MS,
+    );
   }
 }
 
 /** A STRICT call may use only the allocator that was confirmed, and only while it is open (allocation rule 30). */
 function confirmedAllocator(confirmed: Confirmed, section: SectionId, allocator: SectionAllocator | undefined): SectionAllocator {
   const claim = confirmed.get(section);
-  assert(claim !== undefined, 'a STRICT call names its sections before they are confirmed');
+  // The key slots may have arrived after the call named its sections.
+  if (claim === undefined) throw unavailable(`section ${section} is newer than the confirmation`, MOVING_RETRY_AFTER_MS);
   if (claim instanceof SeqError) throw claim;
   if (claim === allocator && allocator.isOpen) return allocator;
   throw unavailable(`section ${section} moved after its ownership was confirmed`, MOVING_RETRY_AFTER_MS);

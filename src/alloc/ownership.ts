@@ -4,8 +4,9 @@ import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
-import { type Geometry, isSameGeometry, showGeometry, uidCountOf } from '../model/geometry.js';
+import { type Geometry, isSameGeometry, sectionCountOf, showGeometry } from '../model/geometry.js';
 import { type AllocId, type Incarnation, parseIncarnation, type SectionId } from '../model/ids.js';
+import { counterCountOf, isSameKeySlots, type KeySlots, type SectionLayout } from '../model/keys.js';
 import { checkRenewal, leaseMsForValidation } from '../model/lease.js';
 import { RoutingIndex } from '../model/routing.js';
 import { isNewer, showVersion, type Version } from '../model/version.js';
@@ -24,6 +25,7 @@ import { LeaseKeeper } from './lease/lease-keeper.js';
 import { SelfFence, OwnershipConfirmer } from './lease/ownership-check.js';
 import { ServingGuard } from './lease/serving-guard.js';
 import { TableWatch } from './lease/table-watch.js';
+import { StabilityTracker } from './readers/stability.js';
 import { isSuperseded, register, type StorePort } from './registration.js';
 import { RoutingState } from './routing-state.js';
 
@@ -60,6 +62,7 @@ export class Ownership {
   readonly incarnation: Incarnation;
   readonly routing: RoutingState;
   readonly sections: OwnedSections;
+  readonly stability = new StabilityTracker();
   readonly lease: LeaseKeeper;
   readonly guard: ServingGuard;
   readonly confirmer: OwnershipConfirmer;
@@ -86,7 +89,16 @@ export class Ownership {
     this.routing = new RoutingState({ clock, stopped });
     this.sections = new OwnedSections({ open: (range, section, installed) => this.#open(range, section, installed) });
     this.lease = this.#createLeaseKeeper();
-    this.guard = new ServingGuard({ id, clock, observe, stopped, lease: this.lease, routing: this.routing, sections: this.sections });
+    this.guard = new ServingGuard({
+      id,
+      clock,
+      observe,
+      stopped,
+      lease: this.lease,
+      routing: this.routing,
+      sections: this.sections,
+      onTick: (now) => this.stability.tick(now),
+    });
     this.confirmer = this.#createConfirmer();
     this.fence = this.#createFence();
     this.handoffs = this.#createHandoffs();
@@ -142,10 +154,12 @@ export class Ownership {
       return this.#end(`the cluster began generation ${table.version.generation}, this incarnation belongs to ${before.generation}`);
     }
     const index = new RoutingIndex(table);
-    checkAssignment({ index, windows }, { id: this.#options.id, geometry: this.#registration?.geometry });
+    checkAssignment({ index, windows }, { id: this.#options.id, geometry: this.#registration?.geometry, keySlots: this.routing.table?.keySlots });
     this.sections.check(windows);
     this.routing.update(index, assignment.sets);
     const { lostCount, refused } = this.sections.adopt(windows);
+    this.stability.timeline.adopt(table, windows, this.#clock.now());
+    if (lostCount > 0) this.stability.forgetLost();
     const { version } = table;
     this.#options.observe({ type: 'tableAdopted', version, lostCount, ownedCount: this.sections.count });
     if (refused !== undefined) {
@@ -195,14 +209,20 @@ export class Ownership {
     assert(this.#registration !== undefined, 'a section is opened after registration');
     const { raiseBy } = this.#registration;
     const { raiseAheadMs } = this.#options;
-    const uidCount = this.#uidCountOf(section);
+    const uidCount = counterCountOf(this.#layout, section);
+    const isKeySection = this.#isKeySection(section);
     const shared = { clock: this.#clock, raiser: this.#raiser };
-    return new SectionAllocator({ ...shared, section, epoch, uidCount, base, maxSeq, raiseBy, raiseAheadMs, installed });
+    return new SectionAllocator({ ...shared, section, epoch, uidCount, isKeySection, base, maxSeq, raiseBy, raiseAheadMs, installed });
   }
 
-  #uidCountOf(section: SectionId): number {
+  /** Key sections can appear with any table. */
+  get #layout(): SectionLayout {
     assert(this.#registration !== undefined, 'a section is looked up only after registration');
-    return uidCountOf(this.#registration.geometry, section);
+    return this.routing.table ?? this.#registration;
+  }
+
+  #isKeySection(section: SectionId): boolean {
+    return section >= sectionCountOf(this.#layout.geometry);
   }
 
   #sealAndRelease(allocators: readonly SectionAllocator[], how: { readonly handsOff: boolean }): void {
@@ -318,7 +338,8 @@ export class Ownership {
       pull,
       saved,
       sections: this.sections,
-      uidCountOf: (section) => this.#uidCountOf(section),
+      uidCountOf: (section) => counterCountOf(this.#layout, section),
+      isKeySection: (section) => this.#isKeySection(section),
       seal: (allocators) => this.#sealAndRelease(allocators, { handsOff: true }),
     });
   }
@@ -381,13 +402,15 @@ export class Ownership {
 /** Throws PROTOCOL unless the table matches both its windows and the set that this AllocSvr registered for. */
 function checkAssignment(
   { index, windows }: { readonly index: RoutingIndex; readonly windows: readonly WindowRange[] },
-  own: { readonly id: AllocId; readonly geometry: Geometry | undefined },
+  own: { readonly id: AllocId; readonly geometry: Geometry | undefined; readonly keySlots: KeySlots | undefined },
 ): void {
   const { geometry } = index.table;
   if (own.geometry === undefined) throw new SeqError('PROTOCOL', 'received a routing table before registration completed');
   if (!isSameGeometry(geometry, own.geometry)) {
     throw new SeqError('PROTOCOL', `the table has ${showGeometry(geometry)}, we registered for ${showGeometry(own.geometry)}`);
   }
+  if (own.keySlots !== undefined && !isSameKeySlots(own.keySlots, index.table.keySlots))
+    throw new SeqError('PROTOCOL', 'the table has other key slots than the previous one, and key slots never change');
   let end = 0;
   for (const { firstSection, sectionCount, epoch } of windows) {
     if (firstSection < end) throw new SeqError('PROTOCOL', `the window for section ${firstSection} is out of order`);

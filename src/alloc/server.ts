@@ -46,6 +46,8 @@ export interface AllocServerOptions {
   readonly dataDir?: string;
   /** Replaces the counters file in `dataDir` with other storage. */
   readonly saved?: SavedCounters;
+  /** Replaces the file of known stores in `dataDir` with other storage. */
+  readonly knownStores?: Pick<KnownStoresFile, 'read' | 'write'>;
   /** Chosen by the supervisor that spawned this process. Defaults to a random one. */
   readonly incarnation?: Incarnation;
   /** Interval between lease renewals, at most a quarter of the lease. */
@@ -67,6 +69,8 @@ export interface AllocServerOptions {
   readonly version?: string;
   /** The alarms that GetStatus reports. The daemon sets them. Defaults to an empty board. */
   readonly alarms?: ActiveAlarms;
+  /** The fields of GetStatus that come from the admin port. */
+  readonly adminStatus?: () => Partial<GetStatusResponse> | undefined;
 }
 
 /** A running AllocSvr: an AllocNode with its listener and its connections to stores and peers. */
@@ -121,6 +125,7 @@ export class AllocServer {
       isStrict,
       quotas: options.limits === undefined ? undefined : callerQuotas(options.limits),
       alarms: options.alarms ?? new ActiveAlarms(),
+      adminStatus: options.adminStatus,
     });
     const health = new Health(['seqsvr.v1.SeqService', 'seqsvr.v1.RouteService'], { clock, isServing: () => node.isServingAt(clock.now()) });
     // Listen BEFORE registering, so that a start that fails on a busy port does not supersede a running incarnation.
@@ -194,7 +199,7 @@ export class AllocServer {
 /** Dials the last known stores as well as the configured ones, and saves the stores that it discovers. */
 async function connectToStores(options: AllocServerOptions): Promise<StoreClient> {
   const { dataDir, clock, random, observe, wire = grpcTransport } = options;
-  const file = dataDir === undefined ? undefined : new KnownStoresFile(dataDir);
+  const file = options.knownStores ?? (dataDir === undefined ? undefined : new KnownStoresFile(dataDir));
   const known = await file?.read();
   return new StoreClient({
     endpoints: [...new Set([...(known?.stores ?? []), ...options.stores])],

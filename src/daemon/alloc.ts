@@ -93,6 +93,7 @@ async function startAlloc(
   const observers = [logEvent, allocAlarms(alarms, context.clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
   const server = await AllocServer.start({
     alarms,
+    adminStatus: () => telemetry?.adminStatus(),
     id: config.name,
     listen: config.listen,
     ...optional('advertise', config.advertise),

@@ -18,7 +18,7 @@ export const STABLE_WAIT_MAX_MS = 60_000;
 export const WATCHES_PER_MESSAGE_MAX = 1_024;
 /** Maximum watches on one Watch stream. */
 export const WATCHES_PER_STREAM_MAX = 100_000;
-/** A Watch stream gets a heartbeat after this much silence, if its AllocSvr holds a lease. */
+/** A Watch stream gets a heartbeat at this interval, if its AllocSvr holds a lease. */
 export const WATCH_HEARTBEAT_EVERY_MS = 1_000;
 /** A client gives up a Watch stream after this much silence. */
 export const WATCH_SILENCE_MAX_MS = 3_000;

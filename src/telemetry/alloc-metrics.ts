@@ -31,6 +31,24 @@ export interface AllocReading {
   readonly overQuotaCount: number;
   /** Ranges and advances rejected because they would exhaust a counter too fast. */
   readonly advanceRefusedCount: number;
+  /** Operations on keys, including unary calls. */
+  readonly keyOpCount?: number;
+  /** The open watches and long polls. */
+  readonly watchCount?: number;
+  readonly readers?: ReadersReading;
+}
+
+/** The reservations of an AllocSvr. */
+interface ReadersReading {
+  readonly openCount: number;
+  /** The age of the oldest open reservation. */
+  readonly lagMs: number;
+  readonly trackedCount: number;
+  readonly writeTimeoutMs: number;
+  readonly reservedCount: number;
+  readonly expiredCount: number;
+  readonly droppedCount: number;
+  readonly settledCounts: { readonly inTime: number; readonly late: number; readonly unknown: number };
 }
 
 /** A throttled event, with the number of repeats suppressed since the last emitted one. */
@@ -59,6 +77,7 @@ export class AllocMetrics {
 
   constructor(metrics: Metrics, read: () => AllocReading | undefined) {
     addStateMetrics(metrics, read);
+    addReaderMetrics(metrics, () => read()?.readers);
     this.#renewals = metrics.counterBy('seqsvr_alloc_lease_renewals_total', 'Lease renewal attempts, by result.', {
       label: 'result',
       values: ['ok', 'failed'],
@@ -160,6 +179,8 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
   const gauge = (name: string, help: string, of: (reading: AllocReading) => number): void => metrics.gauge(name, help, zeroOr(of));
   const counter = (name: string, help: string, of: (reading: AllocReading) => number): void => metrics.counterOf(name, help, zeroOr(of));
   counter('seqsvr_alloc_sequences_total', 'Numbers handed out since the process started.', ({ handedOutCount }) => handedOutCount);
+  counter('seqsvr_alloc_key_operations_total', 'Operations on keys, in frames and unary calls.', ({ keyOpCount = 0 }) => keyOpCount);
+  gauge('seqsvr_alloc_watches', 'Watches and long polls that wait for a stable number.', ({ watchCount = 0 }) => watchCount);
   gauge('seqsvr_alloc_streams_open', 'Open Exchange streams.', ({ streamCount }) => streamCount);
   counter('seqsvr_alloc_frames_total', 'Frames received on Exchange streams.', ({ frameCount }) => frameCount);
   counter('seqsvr_alloc_frame_operations_total', 'Operations received in frames.', ({ opCount }) => opCount);
@@ -183,7 +204,7 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
   gauge('seqsvr_alloc_serving', 'Whether this AllocSvr may hand out numbers (1) or not (0).', ({ isServing }) => bit(isServing));
   metrics.gaugesTogether(
     {
-      seqsvr_alloc_users_resident: 'Uids with a counter in memory, counted in whole pages.',
+      seqsvr_alloc_users_resident: 'Uids and key slots with a counter in memory. A dense page counts in full.',
       seqsvr_alloc_headroom_ratio_min: 'Lowest remaining window of any section, as a ratio. Below 1 a raise is due; at 0 calls wait.',
     },
     async () => {
@@ -203,6 +224,22 @@ function addStateMetrics(metrics: Metrics, read: () => AllocReading | undefined)
       return { whole: wholeCount, delta: deltaCount };
     },
   );
+}
+
+function addReaderMetrics(metrics: Metrics, read: () => ReadersReading | undefined): void {
+  const valueOf = (field: Exclude<keyof ReadersReading, 'settledCounts'>) => (): number => read()?.[field] ?? 0;
+  const secondsOf = (field: 'lagMs' | 'writeTimeoutMs') => (): number => (read()?.[field] ?? 0) / 1000;
+  metrics.gauge('seqsvr_alloc_stable_lag_seconds', 'Age of the oldest open reservation, which holds its readers back.', secondsOf('lagMs'));
+  metrics.gauge('seqsvr_alloc_write_timeout_seconds', 'Time that a writer has to store a record.', secondsOf('writeTimeoutMs'));
+  metrics.gauge('seqsvr_alloc_reservations_open', 'Reservations that are neither settled nor expired.', valueOf('openCount'));
+  metrics.gauge('seqsvr_alloc_tracked_counters', 'Counters that have recent readers or open reservations.', valueOf('trackedCount'));
+  metrics.counterOf('seqsvr_alloc_reservations_total', 'Numbers that were reserved.', valueOf('reservedCount'));
+  metrics.counterOf('seqsvr_alloc_reservations_expired_total', 'Reservations that expired before they were settled.', valueOf('expiredCount'));
+  metrics.counterOf('seqsvr_alloc_reservations_dropped_total', 'Reservations forgotten because too many were open.', valueOf('droppedCount'));
+  metrics.countersOf('seqsvr_alloc_settles_total', 'Settled reservations, by outcome. A late writer stores its record again.', 'outcome', () => {
+    const { inTime = 0, late = 0, unknown = 0 } = read()?.settledCounts ?? {};
+    return { in_time: inTime, late, unknown };
+  });
 }
 
 function countOf({ leftOutCount }: ThrottledEvent): number {

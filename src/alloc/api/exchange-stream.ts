@@ -29,6 +29,10 @@ export interface ExchangeStats {
   streamCount: number;
   frameCount: number;
   opCount: number;
+  /** Operations on keys, including unary calls. */
+  keyOpCount: number;
+  /** The open watches and long polls. */
+  watchCount: number;
   /** Operations that could not be answered immediately. */
   lateOpCount: number;
   /** Answered operations, including the failed ones that `failedCounts` breaks down by code. */
@@ -156,6 +160,7 @@ export class ExchangeStream {
     const { node, stats, waitForTable, isStrict, quota } = this.#options;
     stats.frameCount += 1;
     stats.opCount += frame.opCount;
+    if (frame.keys !== undefined) stats.keyOpCount += frame.opCount;
     const timeoutMs = frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : Math.min(frame.timeoutMs, OPS_TIMEOUT_MAX_MS);
     const context: WaitContext = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isClosed };
     const state: FrameState = { frame, context, startMs: now.monoMs, confirmed: undefined, partCount: 0 };

@@ -170,7 +170,11 @@ export class AdvanceLimiter {
     const section = sectionLiftPerSecond === 0 ? undefined : this.#bucketOfSection(allocator, nowMs);
     const uidWaitMs = uid?.waitMs(nowMs) ?? 0;
     if (uidWaitMs > 0)
-      throw this.#refusal(`the uid stands at ${seqBefore}`, `${uidLiftPerSecond} numbers a second (limits.uidLiftPerSecond)`, uidWaitMs);
+      throw this.#refusal(
+        `the ${allocator.isKeySection ? 'key' : 'uid'} stands at ${seqBefore}`,
+        `${uidLiftPerSecond} numbers a second (limits.uidLiftPerSecond)`,
+        uidWaitMs,
+      );
     const sectionWaitMs = section?.waitMs(nowMs) ?? 0;
     if (sectionWaitMs > 0) {
       const what = `section ${allocator.section} stands at ${topBefore}`;

@@ -4,7 +4,7 @@ import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { SectionId } from '../../model/ids.js';
 import { type AllocNode, cancelled, refusalOf } from '../node.js';
-import type { AllocationRequest, Confirmed, Current, WaitContext, Allocation } from '../types.js';
+import type { Allocation, AllocationRequest, Confirmed, Current, Operation, Reserved, Settled, Stability, WaitContext } from '../types.js';
 
 /** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
 export const PENDING_OPS_MAX = 100_000;
@@ -15,13 +15,13 @@ export const BATCH_UIDS_PER_TURN = 500;
 /** Retry hint when too many operations are waiting: a few commits. */
 const FULL_RETRY_AFTER_MS = 50;
 
-export type Outcome = Allocation | Current | SeqError;
+export type Outcome = Allocation | Current | Reserved | Settled | Stability | SeqError;
 
 /** An operation that must wait for a raise or for a moving section. */
 export interface WaitingOp {
   /** The position in its frame or NextMany call. */
   readonly index: number;
-  readonly request: AllocationRequest;
+  readonly request: Operation;
 }
 
 interface SettledOp {
@@ -55,7 +55,7 @@ export class SlowPath {
   }
 
   /** Returns `undefined` if the operation must wait. An operation that failed to parse yields its error. */
-  serve(index: number, request: AllocationRequest | SeqError): Outcome | undefined {
+  serve(index: number, request: Operation | SeqError): Outcome | undefined {
     if (request instanceof SeqError) return request;
     const outcome = this.#refusals?.get(request.section) ?? this.#attempt(request);
     if (outcome !== undefined) return outcome;
@@ -64,10 +64,12 @@ export class SlowPath {
     return undefined;
   }
 
-  #attempt(request: AllocationRequest): Outcome | undefined {
+  #attempt(request: Operation): Outcome | undefined {
     const { node, now, confirmed } = this.#options;
     try {
-      return request.count === 0 ? node.tryCurrent(request, now, confirmed) : node.tryNext(request, now, confirmed);
+      if (!('type' in request)) return request.count === 0 ? node.tryCurrent(request, now, confirmed) : node.tryNext(request, now, confirmed);
+      if (request.type === 'reserve') return node.tryReserve(request, now, confirmed);
+      return request.type === 'settle' ? node.trySettle(request, now, confirmed) : node.tryStable(request, now, confirmed);
     } catch (error) {
       const refusal = refusalOf(error);
       // An open section may reject one uid and serve the next, so its errors are not shared.
@@ -78,7 +80,7 @@ export class SlowPath {
 }
 
 interface PendingOperationsOptions {
-  readonly node: Pick<AllocNode, 'next' | 'current'>;
+  readonly node: Pick<AllocNode, 'next' | 'current' | 'reserve' | 'settle' | 'stable'>;
   readonly waiting: readonly WaitingOp[];
   readonly context: WaitContext;
   /** Set only for a STRICT request. */
@@ -138,10 +140,11 @@ export class PendingOperations {
     this.#servedCount = 0;
   }
 
-  #serve(request: AllocationRequest): Outcome | Promise<Outcome> {
+  #serve(request: Operation): Outcome | Promise<Outcome> {
     const { node, context, confirmed } = this.#options;
     try {
-      const answer = request.count === 0 ? node.current(request, context, confirmed) : node.next(request, context, confirmed);
+      const plain = request.count === 0 ? 'current' : 'next';
+      const answer = 'type' in request ? node[request.type](request, context, confirmed) : node[plain](request, context, confirmed);
       return answer instanceof Promise ? answer.catch(refusalOf) : answer;
     } catch (error) {
       return refusalOf(error);

@@ -11,7 +11,8 @@ import { isSame, NO_VERSION, type Version } from '../../model/version.js';
 import { type Cost, quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { alarmsToWire, callerVersionFromWire, disarm, setMapToWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
-import { encodeBatch, nextManyCall, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import { asIs } from '../../rpc/codec/protobuf.js';
+import { encodeBatch, nextManyCall, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
 import {
   AdminServiceService,
   type AllocStatus,
@@ -22,30 +23,43 @@ import {
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import {
+  AdvanceKeyRequest,
   type AdvanceRequest,
   type AdvanceResponse,
+  CurrentKeyRequest,
   type CurrentRequest,
   type CurrentResponse,
   type GetRouteRequest,
   type GetRouteResponse,
+  NextKeyRequest,
   type NextManyItem,
+  NextManyKeysRequest,
   type NextManyRequest,
   type NextRequest,
   type NextResponse,
+  ReserveRequest,
+  type ReserveResponse,
   RouteServiceService,
   SeqServiceService,
+  SettleOutcome,
+  SettleRequest,
+  type SettleResponse,
+  StableRequest,
+  type StableResponse,
+  WatchCountersRequest,
 } from '../../rpc/gen/seqsvr/v1/seq.js';
-import { RANGE_COUNT_MAX, UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
+import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS, UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import { largestSections } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, refusalOf, starting } from '../node.js';
-import type { Allocation, AllocationRequest, Confirmed, Current, WaitContext } from '../types.js';
+import type { Allocation, AllocationRequest, Confirmed, CounterLocation, Current, ReservationRef, WaitContext } from '../types.js';
 import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
-import { FrameServer, NO_ROUTING_UPDATE, type RoutingUpdate, routingUpdateFor } from './frame.js';
+import { FrameServer, NO_ROUTING_UPDATE, parseReservationId, type RoutingUpdate, routingUpdateFor } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
 import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
+import { parseAfter, Watchers, type WatchServerStream, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */
 const SECTIONS_SHOWN_MAX = 100;
@@ -57,7 +71,34 @@ const FRAMES_TURN_MS = 2;
 const DELAYED_CALLS_PER_TURN = 32;
 /** Maximum number of calls waiting for a table. Further calls are served with the current table. */
 const TABLE_WAITERS_MAX = 1_000;
+/** A long poll ends this long before its call's deadline, so that the answer still arrives. */
+const LONG_POLL_MARGIN_MS = 100;
 const ONE_OPERATION: Cost = { opCount: 1, numberCount: 0 };
+const SETTLE_OUTCOMES = {
+  inTime: SettleOutcome.SETTLE_OUTCOME_IN_TIME,
+  late: SettleOutcome.SETTLE_OUTCOME_LATE,
+  unknown: SettleOutcome.SETTLE_OUTCOME_UNKNOWN,
+};
+
+/** The methods of SeqService with the codecs of a server. */
+const seqServiceCalls = {
+  next: withRoutingTable(SeqServiceService.next, 4),
+  nextMany: nextManyCall,
+  current: withRoutingTable(SeqServiceService.current, 4),
+  exchange: exchangeCall,
+  advance: withRoutingTable(SeqServiceService.advance, 3),
+  nextKey: withExactText(withRoutingTable(SeqServiceService.nextKey, 4), NextKeyRequest),
+  nextManyKeys: withExactText({ ...SeqServiceService.nextManyKeys, responseSerialize: asIs }, NextManyKeysRequest),
+  currentKey: withExactText(withRoutingTable(SeqServiceService.currentKey, 4), CurrentKeyRequest),
+  advanceKey: withExactText(withRoutingTable(SeqServiceService.advanceKey, 3), AdvanceKeyRequest),
+  reserve: withExactText(withRoutingTable(SeqServiceService.reserve, 4), ReserveRequest),
+  settle: withExactText(withRoutingTable(SeqServiceService.settle, 4), SettleRequest),
+  stable: withExactText(withRoutingTable(SeqServiceService.stable, 5), StableRequest),
+  watch: withExactText(withRoutingTable(SeqServiceService.watch, 2), WatchCountersRequest),
+};
+
+/** The fields that every unary request of SeqService has. */
+type Versioned = Pick<NextRequest, 'routingVersion' | 'heardVersion'>;
 
 interface ServiceOptions {
   readonly node: AllocNode;
@@ -69,6 +110,8 @@ interface ServiceOptions {
   /** `undefined` if callers have no quotas. */
   readonly quotas?: Quotas | undefined;
   readonly alarms: ActiveAlarms;
+  /** The fields of GetStatus that come from the admin port. */
+  readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
 }
 
 /** The RPC handlers of an AllocSvr. Input is validated here and trusted afterwards. */
@@ -79,6 +122,7 @@ export class AllocService {
   readonly #isStrict: boolean;
   readonly #quotas: Quotas | undefined;
   readonly #alarms: ActiveAlarms;
+  readonly #adminStatus: ServiceOptions['adminStatus'];
   readonly #startedAtMs: number;
   readonly #frames: FrameServer;
   readonly #workQueue: FairQueue;
@@ -87,6 +131,8 @@ export class AllocService {
   /** Paces the replies to unary calls that had to wait. */
   readonly #unaryQueue: FairQueue;
   readonly #streams = new Set<ExchangeStream>();
+  readonly #watchStreams = new Set<WatchStream>();
+  readonly #watchers: Watchers;
   readonly #stats: ExchangeStats;
   #tableWaiterCount = 0;
 
@@ -97,10 +143,12 @@ export class AllocService {
     this.#isStrict = options.isStrict;
     this.#quotas = options.quotas;
     this.#alarms = options.alarms;
+    this.#adminStatus = options.adminStatus;
     this.#frames = new FrameServer(options.node);
     const { failedCounts } = this.#frames.reply;
-    const counts = { streamCount: 0, frameCount: 0, opCount: 0, lateOpCount: 0, overQuotaCount: 0, answeredCount: 0 };
+    const counts = { streamCount: 0, frameCount: 0, opCount: 0, keyOpCount: 0, watchCount: 0, lateOpCount: 0, overQuotaCount: 0, answeredCount: 0 };
     this.#stats = { ...counts, failedCounts, replies: new DurationCounts() };
+    this.#watchers = new Watchers({ node: options.node, clock: options.clock, stats: this.#stats });
     this.#workQueue = new FairQueue(options.clock, { tasksPerTurn: 1 });
     this.#frameQueue = new FairQueue(options.clock, { msPerTurn: FRAMES_TURN_MS });
     this.#cooldownQueue = new FairQueue(options.clock, { tasksPerTurn: 1 });
@@ -111,34 +159,7 @@ export class AllocService {
   services(handlers: Handlers): Service[] {
     return [
       handoffService(() => this.#node.sender, handlers),
-      {
-        definition: {
-          next: withRoutingTable(SeqServiceService.next, 4),
-          nextMany: nextManyCall,
-          current: withRoutingTable(SeqServiceService.current, 4),
-          exchange: exchangeCall,
-          advance: withRoutingTable(SeqServiceService.advance, 3),
-        },
-        implementation: {
-          next: handlers.unary(
-            this.#withAdmission<NextRequest, NextResponse>(
-              (request, context) => this.#next(request, context),
-              ({ count }) => ({ opCount: 1, numberCount: count === 0 ? 1 : count }),
-            ),
-          ),
-          nextMany: handlers.unary(
-            rejectInvalid(
-              this.#withAdmission<NextManyRequest, Buffer>(
-                (request, context) => this.#nextMany(request, context),
-                ({ uids: { length } }) => ({ opCount: length, numberCount: length }),
-              ),
-            ),
-          ),
-          current: handlers.unary(this.#withAdmission<CurrentRequest, CurrentResponse>((request, context) => this.#current(request, context))),
-          exchange: handlers.duplex<OpsFrame | SeqError, Buffer>((stream) => this.#exchange(stream, handlers)),
-          advance: handlers.unary(this.#withAdmission<AdvanceRequest, AdvanceResponse>((request, context) => this.#advance(request, context))),
-        },
-      },
+      { definition: seqServiceCalls, implementation: this.#seqHandlers(handlers) },
       {
         definition: { getRoute: withRoutingTable(RouteServiceService.getRoute, 1) },
         implementation: { getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>((request) => this.#getRoute(request)) },
@@ -169,18 +190,30 @@ export class AllocService {
     const clusterId = this.#node.registration?.clusterId ?? '';
     const role = { $case: 'alloc', value: this.#allocStatus() } as const;
     const alarms = alarmsToWire(this.#alarms.alarms);
-    return { name: this.#node.id, clusterId, version: this.#version, pid: process.pid, uptimeMs, role, alarms, knownLevel: NEWEST_LEVEL };
+    return {
+      name: this.#node.id,
+      clusterId,
+      version: this.#version,
+      pid: process.pid,
+      uptimeMs,
+      role,
+      alarms,
+      knownLevel: NEWEST_LEVEL,
+      ...this.#adminStatus?.(),
+    };
   }
 
-  /** Ends every Exchange stream, so that clients retry on another AllocSvr. */
+  /** Ends every stream, so that clients retry on another AllocSvr. */
   closeStreams(): void {
-    for (const exchange of this.#streams) exchange.refuse(new SeqError('UNAVAILABLE', 'this AllocSvr is closing', { definite: false }));
+    for (const stream of [...this.#streams, ...this.#watchStreams])
+      stream.refuse(new SeqError('UNAVAILABLE', 'this AllocSvr is closing', { definite: false }));
   }
 
   /** Includes the counts of the node. */
   get underWay(): UnderWay {
     const own = {
       pendingOps: this.#frames.pendingCount,
+      watches: this.#stats.watchCount,
       versionWaiters: this.#tableWaiterCount,
       workQueue: this.#workQueue.waitingCount + this.#frameQueue.waitingCount + this.#cooldownQueue.waitingCount + this.#unaryQueue.waitingCount,
       leakedStreams: this.#stats.streamCount - this.#streams.size,
@@ -190,6 +223,50 @@ export class AllocService {
 
   get exchangeStats(): Readonly<ExchangeStats> {
     return this.#stats;
+  }
+
+  #seqHandlers(handlers: Handlers): Service['implementation'] {
+    const unary = <Request extends Versioned>(answer: (request: Request, context: WaitContext) => unknown, costOf?: (request: Request) => Cost) =>
+      handlers.unary(rejectInvalid(this.#withAdmission(answer, costOf)));
+    const next = unary(this.#next.bind(this), ({ count }) => ({ opCount: 1, numberCount: count === 0 ? 1 : count }));
+    const batch = unary(this.#nextMany.bind(this), (request) => {
+      const { length } = 'keys' in request ? request.keys : request.uids;
+      return { opCount: length, numberCount: length };
+    });
+    const current = unary(this.#current.bind(this));
+    const advance = unary(this.#advance.bind(this));
+    return {
+      next,
+      nextKey: next,
+      nextMany: batch,
+      nextManyKeys: batch,
+      current,
+      currentKey: current,
+      advance,
+      advanceKey: advance,
+      reserve: unary(this.#reserve.bind(this), () => ({ opCount: 1, numberCount: 1 })),
+      settle: unary(this.#settle.bind(this)),
+      stable: unary(this.#stable.bind(this)),
+      exchange: handlers.duplex<OpsFrame | SeqError, Buffer>((stream) => this.#exchange(stream, handlers)),
+      watch: handlers.duplex((stream: WatchServerStream) => this.#watch(stream, handlers)),
+    };
+  }
+
+  #watch(stream: WatchServerStream, handlers: Handlers): void {
+    const quotaKey = quotaKeyOf(stream);
+    const watch = new WatchStream(stream, {
+      node: this.#node,
+      watchers: this.#watchers,
+      clock: this.#clock,
+      handlers,
+      workQueue: this.#workQueue,
+      admit: (counter, known) => {
+        this.charge(quotaKey, ONE_OPERATION);
+        return this.#locate(counter?.value, { routingVersion: versionToWire(known) });
+      },
+      onClosed: (closed) => this.#watchStreams.delete(closed),
+    });
+    this.#watchStreams.add(watch);
   }
 
   #exchange(stream: OpsServerStream, handlers: Handlers): void {
@@ -212,27 +289,28 @@ export class AllocService {
     this.#streams.add(exchange);
   }
 
-  #next(request: NextRequest, context: WaitContext): NextResponse | Promise<NextResponse> {
+  #next(request: NextRequest | NextKeyRequest, context: WaitContext): NextResponse | Promise<NextResponse> {
     const count = parseCount(request.count === 0 ? 1 : request.count, RANGE_COUNT_MAX);
-    const { section, slot } = this.#locate(request.uid);
+    const { section, slot } = this.#locate(uidOrKeyOf(request), request);
     const operation = { section, slot, count, floor: parseFloor(request.floor) };
     const taken = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.next(operation, context, confirmed));
     return andThen(taken, (allocation) => this.#toNextResponse(allocation, request));
   }
 
-  #toNextResponse({ first, last, epoch }: Allocation, request: NextRequest): NextResponse {
+  #toNextResponse({ first, last, epoch }: Allocation, request: Versioned): NextResponse {
     const { routing, routingDelta } = this.#routingUpdateFor(request.routingVersion);
     return { first, last, epoch: BigInt(epoch), routing, routingDelta };
   }
 
-  #nextMany(request: NextManyRequest, context: WaitContext): Buffer | Promise<Buffer> {
-    const { uids, floors } = request;
-    const { length } = uids;
-    if (length > UIDS_PER_REQUEST_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} uids, got ${length}`);
+  #nextMany(request: NextManyRequest | NextManyKeysRequest, context: WaitContext): Buffer | Promise<Buffer> {
+    const { floors } = request;
+    const [noun, names] = 'keys' in request ? ['key', request.keys] : ['uid', request.uids];
+    const { length } = names;
+    if (length > UIDS_PER_REQUEST_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
     if (floors.length !== 0 && floors.length !== length)
-      throw new SeqError('INVALID_ARGUMENT', `a batch has a floor for each uid or none at all: ${length} uids, got ${floors.length} floors`);
+      throw new SeqError('INVALID_ARGUMENT', `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`);
     const requestsOf = (from: number, to: number): (AllocationRequest | SeqError)[] =>
-      uids.slice(from, to).map((uid, at) => this.#parseBatchItem(uid, floors[from + at] ?? 0n));
+      names.slice(from, to).map((name, at) => this.#parseBatchItem(name, floors[from + at] ?? 0n, request));
     const partOf = (items: readonly BatchItem[]): Uint8Array => encodeBatch({ items: items.map((item) => this.#toWireItem(item)) });
     const sections = this.#isStrictCall(request)
       ? requestsOf(0, length).flatMap((operation) => (operation instanceof SeqError ? [] : [operation]))
@@ -250,40 +328,77 @@ export class AllocService {
     return { seq: item.first, epoch: BigInt(item.epoch), error: undefined };
   }
 
-  #current(request: CurrentRequest, context: WaitContext): CurrentResponse | Promise<CurrentResponse> {
+  #current(request: CurrentRequest | CurrentKeyRequest, context: WaitContext): CurrentResponse | Promise<CurrentResponse> {
     const toResponse = ({ seq, exact, epoch }: Current): CurrentResponse => ({
       seq,
       exact,
       epoch: BigInt(epoch),
       ...this.#routingUpdateFor(request.routingVersion),
     });
-    const operation = { ...this.#locate(request.uid), floor: parseFloor(request.floor) };
+    const operation = { ...this.#locate(uidOrKeyOf(request), request), floor: parseFloor(request.floor) };
     const current = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.current(operation, context, confirmed));
     return andThen(current, toResponse);
   }
 
-  #advance(request: AdvanceRequest, context: WaitContext): AdvanceResponse | Promise<AdvanceResponse> {
+  #advance(request: AdvanceRequest | AdvanceKeyRequest, context: WaitContext): AdvanceResponse | Promise<AdvanceResponse> {
     if (request.to === 0n) throw new SeqError('INVALID_ARGUMENT', 'the target of an advance must be in [1, 2^63-1], got 0');
     const toResponse = ({ seq, epoch }: Current): AdvanceResponse => ({
       seq,
       epoch: BigInt(epoch),
       ...this.#routingUpdateFor(request.routingVersion),
     });
-    const operation = { ...this.#locate(request.uid), to: request.to };
+    const operation = { ...this.#locate(uidOrKeyOf(request), request), to: request.to };
     const advanced = this.#confirmIfStrict({ strict: false }, [operation], context, (confirmed) => this.#node.advance(operation, context, confirmed));
     return andThen(advanced, toResponse);
+  }
+
+  #reserve(request: ReserveRequest, context: WaitContext): ReserveResponse | Promise<ReserveResponse> {
+    const operation = { ...this.#parseReservation(request), floor: parseFloor(request.floor) };
+    const reserved = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.reserve(operation, context, confirmed));
+    return andThen(reserved, ({ seq, lastsMs, epoch }) => ({
+      seq,
+      lastsMs,
+      epoch: BigInt(epoch),
+      ...this.#routingUpdateFor(request.routingVersion),
+    }));
+  }
+
+  #settle(request: SettleRequest, context: WaitContext): SettleResponse | Promise<SettleResponse> {
+    const operation = this.#parseReservation(request);
+    const settled = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.settle(operation, context, confirmed));
+    return andThen(settled, ({ outcome, seq, epoch }) => ({
+      outcome: SETTLE_OUTCOMES[outcome],
+      seq,
+      epoch: BigInt(epoch),
+      ...this.#routingUpdateFor(request.routingVersion),
+    }));
+  }
+
+  #stable(request: StableRequest, context: WaitContext): StableResponse | Promise<StableResponse> {
+    const counter = this.#locate(request.counter?.value, request);
+    const deadlineMs = Math.min(this.#clock.nowMs() + Math.min(request.waitMs, STABLE_WAIT_MAX_MS), context.deadlineMs - LONG_POLL_MARGIN_MS);
+    const wait = this.#watchers.waitUntilAbove(counter, parseAfter(request.after), { deadlineMs, isCancelled: () => context.isCancelled() });
+    const read = () => this.#confirmIfStrict(request, [counter], context, (confirmed) => this.#node.stable(counter, context, confirmed));
+    return andThen(wait === undefined ? read() : wait.then(read), ({ stable, latest, latestStableInMs, epoch }) => ({
+      stable,
+      latest,
+      latestStableInMs,
+      epoch: BigInt(epoch),
+      ...this.#routingUpdateFor(request.routingVersion),
+    }));
   }
 
   /**
    * Wraps a unary handler. It charges `costOf(request)` to the caller's quota. If the caller knows of a newer table,
    * that table is about to arrive, so the call waits briefly for it.
    */
-  #withAdmission<Request extends { readonly heardVersion?: common.Version | undefined }, Response>(
+  #withAdmission<Request extends Versioned, Response>(
     answer: (request: Request, context: WaitContext) => Response | Promise<Response>,
     costOf: (request: Request) => Cost = () => ONE_OPERATION,
   ): (request: Request, context: CallContext) => Response | Promise<Response> {
     return (request, context) => {
       if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf(request));
+      this.#stats.keyOpCount += keyCountOf(request);
       const tableWait = request.heardVersion === undefined ? undefined : this.#waitForTable(versionFromWire(request.heardVersion), context);
       const answered = tableWait === undefined ? answer(request, context) : tableWait.then(() => answer(request, context));
       return answered instanceof Promise ? this.#unaryQueue.paced(answered) : answered;
@@ -347,15 +462,25 @@ export class AllocService {
     return strict || this.#isStrict;
   }
 
-  #locate(uid: bigint) {
-    return locate(this.#node.geometry, parseUid(uid));
+  /** Finds the counter of a uid, which is a bigint, or of a key, which is a string. */
+  #locate(name: bigint | string | undefined, { routingVersion }: Pick<Versioned, 'routingVersion'>): CounterLocation {
+    if (typeof name === 'bigint') return locate(this.#node.geometry, parseUid(name));
+    if (name === undefined) throw new SeqError('INVALID_ARGUMENT', 'a request must have a uid or a key, got neither');
+    return this.#node.locateKey(Buffer.from(name), callerVersionFromWire(routingVersion));
   }
 
-  /** Returns the error so that an invalid uid does not fail the rest of its batch. */
-  #parseBatchItem(uid: bigint, floor: bigint): AllocationRequest | SeqError {
+  #parseReservation(request: ReserveRequest | SettleRequest): ReservationRef {
+    const { counter, id } = request;
+    const { section, slot } = this.#locate(counter?.value, request);
+    const bytesOf = (text: string): string => Buffer.from(text).toString('latin1');
+    return { section, slot, id: parseReservationId({ id: bytesOf(id), key: counter?.$case === 'key' ? bytesOf(counter.value) : undefined }) };
+  }
+
+  /** Returns the error so that an invalid uid or key does not fail the rest of its batch. */
+  #parseBatchItem(name: bigint | string, floor: bigint, request: Versioned): AllocationRequest | SeqError {
     try {
       // No spread here, for speed: V8 would give each object its own shape.
-      const { section, slot } = this.#locate(uid);
+      const { section, slot } = this.#locate(name, request);
       return { section, slot, count: 1, floor: parseFloor(floor) };
     } catch (error) {
       return refusalOf(error);
@@ -365,6 +490,14 @@ export class AllocService {
   #routingUpdateFor(version: common.Version | undefined): RoutingUpdate {
     return routingUpdateFor(this.#node.routing, callerVersionFromWire(version)) ?? NO_ROUTING_UPDATE;
   }
+}
+
+function uidOrKeyOf(request: { readonly uid: bigint } | { readonly key: string }): bigint | string {
+  return 'key' in request ? request.key : request.uid;
+}
+
+function keyCountOf({ key, keys, counter }: Versioned & Partial<NextKeyRequest & NextManyKeysRequest & StableRequest>): number {
+  return keys?.length ?? Number(key !== undefined || counter?.$case === 'key');
 }
 
 /** Wraps a handler whose decoder returns a SeqError in place of an invalid request. */

@@ -2,7 +2,8 @@ import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import type { AllocId, Epoch, SectionId, Seq } from '../../model/ids.js';
 import type { WindowRange } from '../../model/window.js';
-import type { CounterPages, HotCounters } from './counters.js';
+import type { CounterPages } from './counters.js';
+import type { HotCounters } from './hot-counters.js';
 import type { SectionAllocator } from './section-allocator.js';
 
 interface Adoption {

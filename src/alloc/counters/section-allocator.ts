@@ -3,15 +3,8 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { type Epoch, type SectionId, type Seq, type Slot, toSeq } from '../../model/ids.js';
-import {
-  type CounterPages,
-  type CountersView,
-  type CurrentSeq,
-  type HotCounters,
-  type SealedCounters,
-  sealedFrom,
-  SectionCounters,
-} from './counters.js';
+import { type CounterPages, type CountersView, type CurrentSeq, type SealedCounters, sealedFrom, SectionCounters } from './counters.js';
+import type { HotCounters } from './hot-counters.js';
 import { CallRate, DEFAULT_RAISE_AHEAD_MS, Preallocator } from './preallocator.js';
 
 /** Maximum number of calls waiting for one section's window. Further calls are rejected with a retry hint. */
@@ -25,10 +18,15 @@ interface Waiter {
   fail(error: SeqError): void;
 }
 
+/** Shared by the many allocators for which no call ever waits. Nothing is added to it. */
+const NO_WAITERS = new Set<Waiter>();
+
 export interface AllocatorOptions {
   readonly section: SectionId;
   readonly epoch: Epoch;
+  /** The number of uids or key slots. */
   readonly uidCount: number;
+  readonly isKeySection?: boolean | undefined;
   readonly base: Seq;
   readonly maxSeq: Seq;
   readonly raiseBy: bigint;
@@ -55,6 +53,7 @@ export interface RaiseScheduler {
 export class SectionAllocator {
   readonly section: SectionId;
   readonly epoch: Epoch;
+  readonly isKeySection: boolean;
   readonly #counters: SectionCounters;
   readonly #prealloc: Preallocator;
   readonly #clock: Clock;
@@ -67,7 +66,7 @@ export class SectionAllocator {
   #sampledCallCount = 0;
   readonly #callRate: CallRate;
   /** In order of arrival. */
-  #waiters = new Set<Waiter>();
+  #waiters = NO_WAITERS;
   /** The target of the raise in flight. It is kept after an unknown outcome, because the retry must be identical. */
   #raisingTo: Seq | undefined;
   #isInFlight = false;
@@ -78,10 +77,11 @@ export class SectionAllocator {
   #dueAt: bigint;
 
   constructor(options: AllocatorOptions) {
-    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, clock } = options;
+    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection = false, clock } = options;
     this.section = options.section;
     this.epoch = options.epoch;
-    this.#counters = new SectionCounters({ uidCount, base, maxSeq, epoch: this.epoch, installed });
+    this.isKeySection = isKeySection;
+    this.#counters = new SectionCounters({ uidCount, base, maxSeq, epoch: this.epoch, installed, isKeySection });
     this.#prealloc = new Preallocator({ raiseBy, aheadMs: raiseAheadMs, trueMax: base, nowMs: clock.nowMs() });
     this.#callRate = new CallRate(clock.nowMs());
     this.#clock = clock;
@@ -188,6 +188,7 @@ export class SectionAllocator {
           reject(error);
         },
       };
+      if (this.#waiters === NO_WAITERS) this.#waiters = new Set();
       this.#waiters.add(waiter);
       this.#requestRaise();
     });
@@ -257,7 +258,7 @@ export class SectionAllocator {
     this.#isHeld = true;
     if (error === undefined) return;
     const waiters = this.#waiters;
-    this.#waiters = new Set();
+    this.#waiters = NO_WAITERS;
     for (const waiter of waiters) waiter.fail(error);
   }
 
@@ -347,7 +348,7 @@ export class SectionAllocator {
     this.#state = state;
     this.#setFastLimit();
     const waiters = this.#waiters;
-    this.#waiters = new Set();
+    this.#waiters = NO_WAITERS;
     for (const waiter of waiters) waiter.wake();
   }
 }

@@ -28,6 +28,8 @@ interface ServingGuardOptions {
   readonly lease: LeaseKeeper;
   readonly routing: RoutingState;
   readonly sections: OwnedSections;
+  /** Lets other periodic work share the timer that monitors the clocks. */
+  readonly onTick: (now: Instant) => void;
 }
 
 /**
@@ -65,8 +67,12 @@ export class ServingGuard {
 
   /** Starts to monitor the clocks. Call it BEFORE the first renewal is sent. */
   start(marginMs: number): void {
-    const { clock, observe, lease } = this.#options;
-    this.#monitor = new ClockMonitor({ clock, marginMs, observe, onAnomaly: () => lease.requireFresh(), onTimer: (now) => lease.reportIfLost(now) });
+    const { clock, observe, lease, onTick } = this.#options;
+    const onTimer = (now: Instant): void => {
+      lease.reportIfLost(now);
+      onTick(now);
+    };
+    this.#monitor = new ClockMonitor({ clock, marginMs, observe, onAnomaly: () => lease.requireFresh(), onTimer });
   }
 
   /** Applies the margin of a renewal and checks the clocks against it. */
@@ -100,7 +106,7 @@ interface ClockMonitorOptions {
   readonly marginMs: number;
   readonly observe: Observer<AllocEvent>;
   readonly onAnomaly: () => void;
-  /** Called whenever the timer fires. Use it only for reporting, never to decide whether to serve. */
+  /** Called whenever the timer fires. Never use it to decide whether to serve. */
   readonly onTimer: (now: Instant) => void;
 }
 

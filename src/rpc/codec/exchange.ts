@@ -475,14 +475,9 @@ function writeTexts(writer: WireWriter, tags: typeof FRAME.keys, texts: TextColu
 }
 
 function readTexts(cursor: WireCursor, tags: typeof FRAME.keys, message: Buffer, view: DataView): TextColumn | undefined {
-  if (cursor.peek() !== tags.bytes) return undefined;
   const end = cursor.enter(tags.bytes);
   const { at } = cursor;
-  if (!(end > at)) {
-    // The field is truncated or empty. Invalidate the cursor, so that the generated decoder decides.
-    cursor.mustEndAt(Number.NaN);
-    return undefined;
-  }
+  if (Number.isNaN(end) || end === at) return undefined;
   cursor.leave(end);
   return new TextColumn(message.subarray(at, end), readColumn(cursor, tags.ends, view, 4) ?? NO_VALUES);
 }

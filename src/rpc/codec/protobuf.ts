@@ -125,7 +125,9 @@ export class WireCursor {
     if (this.#bytes[this.#at] !== tag) return Number.NaN;
     this.#at += 1;
     const end = this.#varint() + this.#at;
-    return end <= this.end ? end : Number.NaN;
+    if (end <= this.end) return end;
+    this.#isValid = false;
+    return Number.NaN;
   }
 
   /** Skips to `end`, as returned by enter(). */
@@ -286,6 +288,11 @@ export class TextColumn {
 
   to(index: number): number {
     return this.ends.low(index);
+  }
+
+  /** One text as a string with one character per byte. */
+  latin1At(index: number): string {
+    return this.bytes.toString('latin1', this.from(index), this.to(index));
   }
 
   /** A view of one text. Use it only on slow paths. */

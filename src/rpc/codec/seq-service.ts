@@ -1,8 +1,10 @@
+import { isUtf8 } from 'node:buffer';
+import { BinaryReader } from '@bufbuild/protobuf/wire';
 import type { MethodDefinition } from '@grpc/grpc-js';
 import { SeqError } from '../../base/errors.js';
 import { RoutingTable } from '../gen/seqsvr/v1/common.js';
 import { NextManyRequest, NextManyResponse, SeqServiceService } from '../gen/seqsvr/v1/seq.js';
-import { UIDS_PER_REQUEST_MAX } from '../limits.js';
+import { KEYS_REQUEST_BYTES_MAX, UIDS_PER_REQUEST_MAX } from '../limits.js';
 import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.js';
 
 /** A uid or floor takes at most ten bytes plus a tag. The remainder is for the versions. */
@@ -22,6 +24,46 @@ export const nextManyCall = {
   requestDeserialize: (bytes: Buffer): NextManyRequest | SeqError => tooLong(bytes) ?? NextManyRequest.decode(bytes),
   responseSerialize: asIs,
 };
+
+/**
+ * Adapts a method whose request has keys or reservation ids for servers. The default decoder replaces ill-formed UTF-8
+ * and drops a byte order mark, which would give a key another counter than it has in a frame. This one keeps every
+ * byte, and delivers an invalid request as a SeqError.
+ */
+export function withExactText<Call, Request>(call: Call, type: { decode(reader: BinaryReader): Request }) {
+  const requestDeserialize = (bytes: Buffer): Request | SeqError => {
+    if (bytes.length > KEYS_REQUEST_BYTES_MAX)
+      return new SeqError('INVALID_ARGUMENT', `this request has at most ${KEYS_REQUEST_BYTES_MAX} bytes, got ${bytes.length}`);
+    try {
+      return type.decode(new ExactReader(bytes));
+    } catch (cause) {
+      return cause instanceof SeqError ? cause : new SeqError('PROTOCOL', 'the request cannot be decoded', { cause });
+    }
+  };
+  return { ...call, requestDeserialize };
+}
+
+/** Reads strings exactly, and stops early in a request that consists of a great many tiny values. */
+class ExactReader extends BinaryReader {
+  #valueCount = 0;
+
+  override string(): string {
+    this.#count();
+    const bytes = this.bytes();
+    if (!isUtf8(bytes)) throw new SeqError('INVALID_ARGUMENT', 'a key or a reservation id must be well-formed UTF-8');
+    return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
+  }
+
+  override uint64(): bigint | string {
+    this.#count();
+    return super.uint64();
+  }
+
+  #count(): void {
+    if (++this.#valueCount > BATCH_VARINTS_MAX)
+      throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} keys, and one of ${this.len} bytes has more`);
+  }
+}
 
 /** Encodes part of a response. Concatenated parts form one response that contains all their items. */
 export function encodeBatch({ routing, ...fields }: Partial<NextManyResponse>): Uint8Array {

@@ -12,7 +12,8 @@ describe('pending operations', () => {
     let raise = (): void => undefined;
     const raised = new Promise<void>((resolve) => (raise = resolve));
     const taken: Allocation = { first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };
-    const node = { next: () => raised.then(() => taken), current: () => expect.fail('nobody asks') };
+    const unused = (): never => expect.fail('only next is called');
+    const node = { next: () => raised.then(() => taken), current: unused, reserve: unused, settle: unused, stable: unused };
     // Turns of the real event loop, and no time: what is counted does not depend on how fast they are.
     let turn = 0;
     let isOver = false;

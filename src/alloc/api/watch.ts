@@ -1,0 +1,373 @@
+import type { ServerDuplexStream } from '@grpc/grpc-js';
+import { type Clock, every, type Instant } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import type { FairQueue } from '../../base/scheduler.js';
+import { SEQ_MAX } from '../../model/ids.js';
+import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
+import { callerVersionFromWire } from '../../rpc/codec/model.js';
+import type { WatchCountersRequest, WatchCountersResponse, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
+import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
+import type { Handlers } from '../../rpc/server/service.js';
+import { errorToDetail } from '../../rpc/status.js';
+import { type AllocNode, refusalOf } from '../node.js';
+import { addressOf } from '../readers/stability.js';
+import type { CounterLocation, Stability, WaitContext } from '../types.js';
+import { NO_ROUTING_UPDATE, routingUpdateFor } from './frame.js';
+
+/** Maximum watches and long polls of one AllocSvr. Further ones are rejected with a retry hint. */
+const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;
+const FULL_RETRY_AFTER_MS = 1_000;
+/** The interval of the sweep that finds what no settle announces: expiry, plain numbers and moved sections. */
+const SWEEP_EVERY_MS = 50;
+/** Watchers that are checked in one turn, a millisecond or two of work. */
+const CHECKS_PER_TURN = 2_500;
+/** The minimum interval between two events of one watch. */
+const EVENT_EVERY_MS = 100;
+/** A rise of `latest` alone is reported after this delay. An immediate event would throttle that of the settle. */
+const LATEST_DELAY_MS = 250;
+/** After a takeover this many watches of idle counters are woken without delay. They are too few to be a burst. */
+export const UNSPREAD_WATCHES_MAX = 100;
+/** The multiples of this fraction are spread evenly over [0, 1), however many there are. */
+const GOLDEN_FRACTION = (Math.sqrt(5) - 1) / 2;
+
+/** A watch or a long poll. */
+interface Watcher {
+  readonly counter: CounterLocation;
+  /** Called when the counter's stability may have changed. */
+  check(now: Instant): void;
+}
+
+/** Wakes the watches and long polls of an AllocSvr: right after a settle, and otherwise from one timer. */
+export class Watchers {
+  readonly #node: AllocNode;
+  readonly #clock: Clock;
+  readonly #stats: { watchCount: number };
+  readonly #all = new Set<Watcher>();
+  #sweepCursor = this.#all.values();
+  #stopSweeping: (() => void) | undefined;
+  /** Keyed by addressOf(). */
+  readonly #byCounter = new Map<number, Set<Watcher>>();
+  /** The watchers of the counters that were settled in this turn. */
+  readonly #due = new Set<Set<Watcher>>();
+  #spread = { count: 0, lastAtMs: Number.NEGATIVE_INFINITY };
+
+  constructor({ node, clock, stats }: { readonly node: AllocNode; readonly clock: Clock; readonly stats: { watchCount: number } }) {
+    this.#node = node;
+    this.#clock = clock;
+    this.#stats = stats;
+    node.onSettled = (counter) => this.#onSettled(counter);
+  }
+
+  /** Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
+  add(watcher: Watcher): void {
+    if (this.#all.size >= WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
+    const address = addressOf(watcher.counter);
+    this.#byCounter.set(address, (this.#byCounter.get(address) ?? new Set<Watcher>()).add(watcher));
+    this.#stats.watchCount = this.#all.add(watcher).size;
+    this.#stopSweeping ??= every(this.#clock, SWEEP_EVERY_MS, () => this.#sweep());
+  }
+
+  delete(watcher: Watcher): void {
+    const address = addressOf(watcher.counter);
+    const others = this.#byCounter.get(address);
+    others?.delete(watcher);
+    if (others?.size === 0) this.#byCounter.delete(address);
+    this.#all.delete(watcher);
+    this.#stats.watchCount = this.#all.size;
+    if (this.#all.size > 0) return;
+    this.#stopSweeping?.();
+    this.#stopSweeping = undefined;
+    this.#sweepCursor = this.#all.values();
+  }
+
+  /** Returns a counter's stability, the reason why this node cannot tell, or `undefined` while its section moves. */
+  read(counter: CounterLocation, now: Instant): Stability | SeqError | undefined {
+    try {
+      return this.#node.tryStable(counter, now);
+    } catch (error) {
+      return refusalOf(error);
+    }
+  }
+
+  /**
+   * Waits until the stable number is above `after`, the counter cannot be served, or the context ends. Returns
+   * `undefined` if no wait is needed. The caller must then read the counter again. Rejects like add().
+   */
+  waitUntilAbove(counter: CounterLocation, after: bigint, context: WaitContext): Promise<void> | undefined {
+    const isOver = (now: Instant): boolean => {
+      if (context.isCancelled() || now.monoMs >= context.deadlineMs) return true;
+      const answer = this.read(counter, now);
+      return answer instanceof SeqError || (answer?.stable ?? 0n) > after;
+    };
+    if (isOver(this.#clock.now())) return undefined;
+    return new Promise((resolve) => {
+      const finish = (): void => {
+        cancelTimer();
+        this.delete(watcher);
+        resolve();
+      };
+      const watcher: Watcher = { counter, check: (now) => (isOver(now) ? finish() : undefined) };
+      this.add(watcher);
+      const cancelTimer = this.#clock.after(context.deadlineMs - this.#clock.nowMs(), finish);
+    });
+  }
+
+  /** Returns the delay, less than the write timeout, for one more watch whose counter jumped in a takeover. */
+  nextSpreadMs(nowMs: number): number {
+    const { writeTimeoutMs } = this.#node.stability.timeline;
+    const count = nowMs - this.#spread.lastAtMs > writeTimeoutMs ? 1 : this.#spread.count + 1;
+    this.#spread = { count, lastAtMs: nowMs };
+    return count <= UNSPREAD_WATCHES_MAX ? 0 : Math.floor(((count * GOLDEN_FRACTION) % 1) * writeTimeoutMs);
+  }
+
+  #onSettled(counter: CounterLocation): void {
+    const watchers = this.#byCounter.get(addressOf(counter));
+    if (watchers === undefined) return;
+    if (this.#due.size === 0) this.#clock.defer(() => this.#checkDue());
+    this.#due.add(watchers);
+  }
+
+  /** Watchers beyond the budget of the turn are left to the sweep. */
+  #checkDue(): void {
+    const now = this.#clock.now();
+    const due = [...this.#due];
+    this.#due.clear();
+    let count = 0;
+    for (const watchers of due) {
+      for (const watcher of watchers) {
+        if (++count > CHECKS_PER_TURN) return;
+        watcher.check(now);
+      }
+    }
+  }
+
+  #sweep(): void {
+    const now = this.#clock.now();
+    for (let count = 0; count < CHECKS_PER_TURN; count++) {
+      const { value: watcher } = this.#sweepCursor.next();
+      if (watcher === undefined) {
+        this.#sweepCursor = this.#all.values();
+        return;
+      }
+      watcher.check(now);
+    }
+  }
+}
+
+export type WatchServerStream = ServerDuplexStream<WatchCountersRequest | SeqError, WatchCountersResponse>;
+
+interface WatchStreamOptions {
+  readonly node: AllocNode;
+  readonly watchers: Watchers;
+  readonly clock: Clock;
+  readonly handlers: Handlers;
+  /** Gives each message a turn of its own. */
+  readonly workQueue: FairQueue;
+  /** Charges the start of a watch to the caller's quota and finds its counter. Throws a SeqError to reject it. */
+  readonly admit: (counter: WatchedCounter['counter'], known: Version) => CounterLocation;
+  readonly onClosed: (stream: WatchStream) => void;
+}
+
+/** One counter on a Watch stream. All times are on the monotonic clock. */
+interface Watch extends Watcher {
+  readonly id: number;
+  /** The highest stable number that the caller has. */
+  after: bigint;
+  /** The `latest` of the last event, or `undefined` before the first event. */
+  latest: bigint | undefined;
+  sentAtMs: number;
+  /** When a higher `latest` was first seen. */
+  risenAtMs: number | undefined;
+  /** No event is sent before this time unless `latest` rises. */
+  quietUntilMs: number;
+  /** Set while an event is throttled. */
+  cancelTimer: (() => void) | undefined;
+}
+
+/**
+ * The server side of one Watch stream. Events are computed from the current state and never queued, so a caller that
+ * does not read costs no memory and gets the newest state when it reads again.
+ */
+export class WatchStream {
+  readonly #stream: WatchServerStream;
+  readonly #options: WatchStreamOptions;
+  readonly #watches = new Map<number, Watch>();
+  readonly #stopHeartbeats: () => void;
+  /** The events of this turn. */
+  #events: WatchEvent[] = [];
+  /** The newest table version that the caller has or was sent. */
+  #knownVersion = NO_VERSION;
+  /** The write buffer is full. */
+  #isFull = false;
+  #isClosed = false;
+
+  constructor(stream: WatchServerStream, options: WatchStreamOptions) {
+    this.#stream = stream;
+    this.#options = options;
+    this.#stopHeartbeats = every(options.clock, WATCH_HEARTBEAT_EVERY_MS, () => {
+      // Silence tells the caller to look for another owner.
+      if (this.#maySendAt(options.clock.now())) this.#send();
+    });
+    stream.on('data', (request: WatchCountersRequest | SeqError) => this.#onRequest(request));
+    stream.on('drain', () => {
+      this.#isFull = false;
+      stream.resume();
+    });
+    stream.on('cancelled', () => this.#close());
+    stream.on('close', () => this.#close());
+  }
+
+  /** Ends the stream with an error status. */
+  refuse(error: unknown): void {
+    if (this.#isClosed) return;
+    this.#close();
+    this.#options.handlers.refuse(this.#stream, error);
+  }
+
+  #onRequest(request: WatchCountersRequest | SeqError): void {
+    if (this.#isClosed) return;
+    if (request instanceof SeqError) return this.refuse(request);
+    try {
+      this.#apply(request);
+    } catch (error) {
+      return this.refuse(error);
+    }
+    this.#stream.pause();
+    this.#options.workQueue.enqueue(() => {
+      if (!this.#isFull) this.#stream.resume();
+    });
+  }
+
+  #apply({ add, remove, routingVersion }: WatchCountersRequest): void {
+    if (Math.max(add.length, remove.length) > WATCHES_PER_MESSAGE_MAX) {
+      const rule = `a message adds and removes at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
+      throw new SeqError('INVALID_ARGUMENT', `${rule}, got ${add.length} and ${remove.length}`);
+    }
+    const version = callerVersionFromWire(routingVersion);
+    if (isNewer(version, this.#knownVersion)) this.#knownVersion = version;
+    // Send the events of earlier watches first, because their ids may be reused now.
+    this.#flush();
+    for (const id of remove) this.#remove(id);
+    const now = this.#options.clock.now();
+    for (const wanted of add) {
+      try {
+        this.#add(wanted, now);
+      } catch (error) {
+        this.#fail(wanted.watchId, refusalOf(error));
+      }
+    }
+    this.#flush();
+  }
+
+  #add({ watchId: id, counter, after }: WatchedCounter, now: Instant): void {
+    const { node, watchers, admit } = this.#options;
+    this.#remove(id);
+    if (this.#watches.size >= WATCHES_PER_STREAM_MAX) throw tooManyWatches('a stream', WATCHES_PER_STREAM_MAX);
+    const refusal = node.guard.refusalAt(now);
+    if (refusal !== undefined) throw refusal;
+    const watch: Watch = {
+      id,
+      counter: admit(counter, this.#knownVersion),
+      after: parseAfter(after),
+      latest: undefined,
+      sentAtMs: Number.NEGATIVE_INFINITY,
+      risenAtMs: undefined,
+      quietUntilMs: Number.NEGATIVE_INFINITY,
+      cancelTimer: undefined,
+      check: (at) => this.#check(watch, at),
+    };
+    watchers.add(watch);
+    this.#watches.set(id, watch);
+    this.#check(watch, now);
+  }
+
+  #check(watch: Watch, now: Instant): void {
+    const { watchers, clock } = this.#options;
+    if (watch.cancelTimer !== undefined || !this.#maySendAt(now)) return;
+    const answer = watchers.read(watch.counter, now);
+    if (answer instanceof SeqError) return this.#fail(watch.id, answer);
+    if (answer === undefined || !hasNews(watch, answer, now.monoMs)) return;
+    const throttledMs = watch.sentAtMs + EVENT_EVERY_MS - now.monoMs;
+    if (throttledMs <= 0) return this.#report(watch, answer, now.monoMs);
+    watch.cancelTimer = clock.after(Math.ceil(throttledMs), () => {
+      watch.cancelTimer = undefined;
+      this.#check(watch, clock.now());
+    });
+  }
+
+  #report(watch: Watch, { stable, latest, latestStableInMs, epoch }: Stability, nowMs: number): void {
+    const { node, watchers } = this.#options;
+    const { section, slot } = watch.counter;
+    const hasOnlyJumped = stable === undefined && node.sections.at(section)?.current(slot).exact === false;
+    const spreadMs = hasOnlyJumped ? watchers.nextSpreadMs(nowMs) : 0;
+    watch.quietUntilMs = spreadMs === 0 ? nowMs : nowMs + latestStableInMs + spreadMs;
+    if (stable !== undefined && stable > watch.after) watch.after = stable;
+    watch.latest = latest;
+    watch.sentAtMs = nowMs;
+    watch.risenAtMs = undefined;
+    this.#emit({ watchId: watch.id, stable, latest, latestStableInMs: latestStableInMs + spreadMs, epoch: BigInt(epoch), error: undefined });
+  }
+
+  #fail(watchId: number, error: SeqError): void {
+    this.#remove(watchId);
+    const detail = errorToDetail(error, this.#options.node.table?.version);
+    this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, error: detail });
+  }
+
+  #remove(id: number): void {
+    const watch = this.#watches.get(id);
+    if (watch === undefined) return;
+    watch.cancelTimer?.();
+    this.#watches.delete(id);
+    this.#options.watchers.delete(watch);
+  }
+
+  #maySendAt(now: Instant): boolean {
+    return !this.#isFull && this.#options.node.isServingAt(now);
+  }
+
+  #emit(event: WatchEvent): void {
+    this.#events.push(event);
+    if (this.#events.length === WATCHES_PER_MESSAGE_MAX) this.#flush();
+    else if (this.#events.length === 1) this.#options.clock.defer(() => this.#flush());
+  }
+
+  #flush(): void {
+    if (this.#events.length > 0 && !this.#isClosed) this.#send();
+  }
+
+  #send(): void {
+    const { routing } = this.#options.node;
+    const update = routingUpdateFor(routing, this.#knownVersion);
+    if (update !== undefined && routing.table !== undefined) this.#knownVersion = routing.table.version;
+    const events = this.#events;
+    this.#events = [];
+    if (!this.#stream.write({ events, ...(update ?? NO_ROUTING_UPDATE) })) this.#isFull = true;
+  }
+
+  #close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#stopHeartbeats();
+    for (const id of this.#watches.keys()) this.#remove(id);
+    this.#options.onClosed(this);
+  }
+}
+
+/** Decides whether a watch is due an event, and notes when its `latest` rose. */
+function hasNews(watch: Watch, { stable = 0n, latest }: Stability, nowMs: number): boolean {
+  if (watch.latest === undefined) return true;
+  if (latest === watch.latest) return stable > watch.after && nowMs >= watch.quietUntilMs;
+  watch.risenAtMs ??= nowMs;
+  return stable > watch.after || nowMs - watch.risenAtMs >= LATEST_DELAY_MS;
+}
+
+/** Throws INVALID_ARGUMENT for a cursor that no counter can reach. */
+export function parseAfter(after: bigint): bigint {
+  if (after > SEQ_MAX) throw new SeqError('INVALID_ARGUMENT', `after must be in [0, 2^63-1], got ${after}`);
+  return after;
+}
+
+function tooManyWatches(holder: string, max: number): SeqError {
+  return new SeqError('RESOURCE_EXHAUSTED', `${holder} has at most ${max} watches`, { retryAfterMs: FULL_RETRY_AFTER_MS });
+}

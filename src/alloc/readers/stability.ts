@@ -1,0 +1,378 @@
+import type { Instant } from '../../base/clock.js';
+import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
+import type { SectionId, Slot } from '../../model/ids.js';
+import { longestMs } from '../../model/lease.js';
+import type { SectionAllocator } from '../counters/section-allocator.js';
+import type { CounterLocation, Reserved, Settled, SettleOutcome, Stability } from '../types.js';
+import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
+
+/** A counter's stamp has the index (section x STAMP_STRIDE + slot) & STAMP_MASK. The stamps take 512 KiB. */
+export const STAMP_MASK = 2 ** 17 - 1;
+export const STAMP_STRIDE = 81_007;
+/** A counter stays tracked for this long after a reader last asked about it. */
+export const TRACK_IDLE_MS = 60_000;
+/** Tracked counters that one tick inspects, well under a millisecond of work. */
+const TRACKS_PER_TICK = 1_000;
+
+/** Reaching a limit never fails a call. It only makes readers wait for the write timeout. */
+export const STABILITY_LIMITS = {
+  /** Open reservations of one counter. At the limit all are forgotten, and the counter is held for the timeout. */
+  openPerCounterMax: 4_096,
+  /** Open reservations of all counters. A further one is treated as a plain number. */
+  openMax: 100_000,
+  /** Settled reservations that are remembered for repeated calls. As many expired ones are remembered too. */
+  endedMax: 16_384,
+  /** Counters tracked for readers. Further counters are answered from their stamps alone. */
+  tracksMax: 200_000,
+  /** Holds for plain numbers over all counters. At the limit, a counter prolongs its last hold instead. */
+  plainHoldsMax: 200_000,
+};
+
+/** The counters of one section in one epoch. */
+type Source = Pick<SectionAllocator, 'section' | 'epoch' | 'isLost' | 'current'>;
+
+/** Identifies a reservation within a section. */
+interface Claim {
+  readonly slot: Slot;
+  readonly id: string;
+}
+
+export interface StabilityStats {
+  readonly openCount: number;
+  /** The age of the oldest open reservation, or 0 if none is open. */
+  readonly lagMs: number;
+  readonly trackedCount: number;
+  readonly writeTimeoutMs: number;
+  /** The remaining fields count since the process started. A repeated call is not counted again. */
+  readonly reservedCount: number;
+  readonly expiredCount: number;
+  /** Reservations that were forgotten at a limit. */
+  readonly droppedCount: number;
+  readonly settledCounts: Readonly<Record<SettleOutcome, number>>;
+}
+
+/**
+ * Computes stable numbers: how far a reader may go without passing a record that can still appear in time. The class is
+ * pure, and nothing in it is persisted or handed off. Three things hold a stable number back:
+ *
+ * - A reservation, until it is settled or expires.
+ * - A plain number, until it expires. The hot path only stamps its counter with the current bucket. A tracked counter
+ *   remembers its last value, so it can tell later which numbers were plain. For any other counter, a recent stamp
+ *   means "not known". Counters share stamps, which can delay a reader but never lets it go too far.
+ * - A recent grant of the section, because the numbers of earlier owners are unknown.
+ */
+export class StabilityTracker {
+  readonly timeline = new Timeline();
+  /** The bucket of each counter's last plain number, or a later one. FrameServer writes to it directly. */
+  readonly stamps = new Uint32Array(STAMP_MASK + 1);
+  readonly #limits: typeof STABILITY_LIMITS;
+  /** Keyed by addressOf(). A track without open reservations may be dropped at any time, because its stamp remains. */
+  readonly #tracks = new Map<number, Track>();
+  #sweepCursor = this.#tracks.values();
+  /** Open and recently ended reservations, keyed by nameOf(). */
+  readonly #reservations = new Map<string, Reservation>();
+  /** The open reservations with their counters, oldest first. */
+  readonly #open = new Map<Reservation, Track>();
+  readonly #settled: Ring<string>;
+  /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
+  readonly #expired: Ring<string>;
+  #plainHoldCount = 0;
+  readonly #counts = { reservedCount: 0, expiredCount: 0, droppedCount: 0, settledCounts: { inTime: 0, late: 0, unknown: 0 } };
+
+  constructor(limits = STABILITY_LIMITS) {
+    this.#limits = limits;
+    this.#settled = new Ring(limits.endedMax);
+    this.#expired = new Ring(limits.endedMax);
+  }
+
+  /** Call in the turn in which a counter moves without a reservation. */
+  stamp(section: SectionId, slot: Slot): void {
+    this.stamps[stampIndexOf(section, slot)] = this.timeline.current;
+  }
+
+  /**
+   * Reserves the number that `take` hands out, or repeats the answer for a known id without calling it. Returns
+   * `undefined` if `take` does.
+   */
+  reserve(source: Source, claim: Claim, now: Instant, take: () => bigint | undefined): Reserved | undefined {
+    const { section, epoch } = source;
+    const name = nameOf(section, claim);
+    const known = this.#reservations.get(name);
+    if (known !== undefined) {
+      const lastsMs = this.#open.has(known) ? Math.max(0, Math.floor(known.leftMsAt(now))) : 0;
+      return { type: 'reserved', seq: known.seq, lastsMs, epoch };
+    }
+    const track = this.#observe(source, claim.slot);
+    const seq = take();
+    const lastsMs = this.timeline.writeTimeoutMs;
+    if (seq !== undefined) this.#add(track, new Reservation({ name, seq, bucket: this.timeline.current, at: now, lastsMs }));
+    this.#dropIfUnused(track);
+    return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
+  }
+
+  /** Ends a reservation. The first verdict is final. Read `now` AFTER the request has arrived. */
+  settle({ section, epoch }: Source, claim: Claim, now: Instant): Settled {
+    const reservation = this.#reservations.get(nameOf(section, claim));
+    if (reservation === undefined) {
+      this.#counts.settledCounts.unknown += 1;
+      return { type: 'settled', outcome: 'unknown', seq: 0n, epoch };
+    }
+    if (reservation.outcome === undefined) {
+      // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
+      reservation.outcome = reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
+      this.#counts.settledCounts[reservation.outcome] += 1;
+      this.#end(reservation, this.#settled);
+    }
+    return { type: 'settled', outcome: reservation.outcome, seq: reservation.seq, epoch };
+  }
+
+  stabilityOf(source: Source, slot: Slot, now: Instant): Stability {
+    const { timeline } = this;
+    if (timeline.expire(now)) this.#expireReservations();
+    const track = this.#observe(source, slot);
+    if (track.readAtMs !== undefined || this.#tracks.size <= this.#limits.tracksMax) track.readAtMs = now.monoMs;
+    const { first, last, lastPlain, latest } = track;
+    const held = first === undefined ? latest : first.stable;
+    const grant = timeline.grantOf(source.section);
+    const stable = timeline.isExpired(grant) ? held : undefined;
+    const latestStableInMs = timeline.leftMsOf(Math.max(grant, last?.bucket ?? LONG_AGO, lastPlain?.bucket ?? LONG_AGO), now);
+    this.#dropIfUnused(track);
+    return { type: 'stability', stable, latest, latestStableInMs, epoch: source.epoch };
+  }
+
+  /** Expires reservations and frees idle counters. Call several times a second with a fresh reading. */
+  tick(now: Instant): void {
+    this.timeline.tick(now);
+    this.#expireReservations();
+    for (let count = 0; count < TRACKS_PER_TICK; count++) {
+      const { value: track } = this.#sweepCursor.next();
+      if (track === undefined) {
+        this.#sweepCursor = this.#tracks.values();
+        return;
+      }
+      if (track.readAtMs !== undefined && now.monoMs - track.readAtMs >= TRACK_IDLE_MS) track.readAtMs = undefined;
+      this.#removeExpiredPlain(track);
+      this.#dropIfUnused(track);
+    }
+  }
+
+  /** Forgets the counters and open reservations of epochs that have ended. Call it whenever a section is lost. */
+  forgetLost(): void {
+    for (const track of this.#tracks.values()) if (track.source.isLost) this.#drop(track);
+  }
+
+  statsAt(now: Instant): StabilityStats {
+    const [oldest] = this.#open.keys();
+    const lagMs = oldest === undefined ? 0 : now.monoMs - oldest.at.monoMs;
+    return { ...this.#counts, openCount: this.#open.size, lagMs, trackedCount: this.#tracks.size, writeTimeoutMs: this.timeline.writeTimeoutMs };
+  }
+
+  /** Returns a counter's track, with a hold for the plain numbers that were handed out since it was last observed. */
+  #observe(source: Source, slot: Slot): Track {
+    const { seq, exact } = source.current(slot);
+    const address = addressOf({ section: source.section, slot });
+    let track = this.#tracks.get(address);
+    if (track === undefined) {
+      track = new Track(source, slot, seq);
+      this.#tracks.set(address, track);
+      // Any number of a used counter may be a recent plain one. The stamp of an unused counter is another counter's.
+      if (exact && seq > 0n) this.#holdPlain(track, undefined);
+    } else if (seq > track.latest) this.#holdPlain(track, track.latest);
+    track.latest = seq;
+    this.#removeExpiredPlain(track);
+    return track;
+  }
+
+  /** Holds a counter at `stable` until the bucket of its stamp expires. */
+  #holdPlain(track: Track, stable: bigint | undefined): void {
+    const bucket = this.stamps[stampIndexOf(track.source.section, track.slot)] ?? LONG_AGO;
+    if (this.timeline.isExpired(bucket)) return;
+    this.#removeExpiredPlain(track);
+    const { lastPlain } = track;
+    if (lastPlain !== undefined && (lastPlain.bucket === bucket || this.#plainHoldCount >= this.#limits.plainHoldsMax)) {
+      lastPlain.bucket = bucket;
+      return;
+    }
+    track.lastPlain = new Hold(stable, bucket);
+    track.append(track.lastPlain);
+    this.#plainHoldCount += 1;
+  }
+
+  #expireReservations(): void {
+    for (const reservation of this.#open.keys()) {
+      if (!this.timeline.isExpired(reservation.bucket)) break;
+      this.#counts.expiredCount += 1;
+      this.#end(reservation, this.#expired);
+    }
+  }
+
+  #removeExpiredPlain(track: Track): void {
+    for (let hold = track.first; hold !== undefined && !(hold instanceof Reservation) && this.timeline.isExpired(hold.bucket); hold = track.first)
+      this.#remove(track, hold);
+  }
+
+  #add(track: Track, reservation: Reservation): void {
+    this.#counts.reservedCount += 1;
+    if (track.openCount >= this.#limits.openPerCounterMax) this.#collapse(track);
+    if (this.#open.size >= this.#limits.openMax) {
+      this.#counts.droppedCount += 1;
+      return this.stamp(track.source.section, track.slot);
+    }
+    track.append(reservation);
+    track.openCount += 1;
+    track.latest = reservation.seq;
+    this.#open.set(reservation, track);
+    this.#reservations.set(reservation.name, reservation);
+  }
+
+  /** Replaces all holds of a counter by one that keeps it where it is for the write timeout. */
+  #collapse(track: Track): void {
+    const stable = track.first?.stable;
+    this.#counts.droppedCount += track.openCount;
+    this.#clear(track);
+    this.stamp(track.source.section, track.slot);
+    this.#holdPlain(track, stable);
+  }
+
+  /** Ends a reservation if it is still open, and remembers it in `recent`. */
+  #end(reservation: Reservation, recent: Ring<string>): void {
+    const track = this.#open.get(reservation);
+    if (track === undefined) return;
+    this.#remove(track, reservation);
+    this.#dropIfUnused(track);
+    const displaced = recent.push(reservation.name);
+    if (displaced !== undefined) this.#reservations.delete(displaced);
+  }
+
+  #dropIfUnused(track: Track): void {
+    if (track.openCount === 0 && track.readAtMs === undefined) this.#drop(track);
+  }
+
+  #drop(track: Track): void {
+    this.#clear(track);
+    this.#tracks.delete(addressOf({ section: track.source.section, slot: track.slot }));
+  }
+
+  #clear(track: Track): void {
+    for (let hold = track.first; hold !== undefined; hold = track.first) {
+      if (hold instanceof Reservation) this.#reservations.delete(hold.name);
+      this.#remove(track, hold);
+    }
+  }
+
+  #remove(track: Track, hold: Hold): void {
+    track.unlink(hold);
+    if (hold instanceof Reservation) {
+      track.openCount -= 1;
+      this.#open.delete(hold);
+    } else this.#plainHoldCount -= 1;
+  }
+}
+
+/** Returns a number that identifies a counter within its set. */
+export function addressOf({ section, slot }: CounterLocation): number {
+  return section * UIDS_PER_SECTION_MAX + slot;
+}
+
+function nameOf(section: SectionId, { slot, id }: Claim): string {
+  return `${section} ${slot} ${id}`;
+}
+
+function stampIndexOf(section: SectionId, slot: Slot): number {
+  return (Math.imul(section, STAMP_STRIDE) + slot) & STAMP_MASK;
+}
+
+/** Keeps a counter's stable number at `stable`, or unknown, until `bucket` expires. */
+class Hold {
+  readonly stable: bigint | undefined;
+  bucket: Bucket;
+  previous: Hold | undefined;
+  next: Hold | undefined;
+
+  constructor(stable: bigint | undefined, bucket: Bucket) {
+    this.stable = stable;
+    this.bucket = bucket;
+  }
+}
+
+/** A hold for one number, which its writer can end early. */
+class Reservation extends Hold {
+  readonly name: string;
+  readonly seq: bigint;
+  readonly at: Instant;
+  /** The write timeout that came with the number. Readers rely on it, so a later table does not prolong it. */
+  readonly lastsMs: number;
+  /** `undefined` until the writer settles. */
+  outcome: 'inTime' | 'late' | undefined;
+
+  constructor({ name, seq, bucket, at, lastsMs }: Pick<Reservation, 'name' | 'seq' | 'bucket' | 'at' | 'lastsMs'>) {
+    super(seq - 1n, bucket);
+    this.name = name;
+    this.seq = seq;
+    this.at = at;
+    this.lastsMs = lastsMs;
+  }
+
+  /** The writer's remaining time, which is negative as soon as ANY clock says that it is over. */
+  leftMsAt(now: Instant): number {
+    return this.lastsMs - longestMs(this.at, now);
+  }
+}
+
+/** A counter that has readers or open reservations. Its holds form a linked list in the order of their numbers. */
+class Track {
+  readonly source: Source;
+  readonly slot: Slot;
+  /** The holds account for every number up to this one. */
+  latest: bigint;
+  first: Hold | undefined;
+  last: Hold | undefined;
+  lastPlain: Hold | undefined;
+  openCount = 0;
+  /** `undefined` if no reader has asked recently. */
+  readAtMs: number | undefined;
+
+  constructor(source: Source, slot: Slot, latest: bigint) {
+    this.source = source;
+    this.slot = slot;
+    this.latest = latest;
+  }
+
+  append(hold: Hold): void {
+    hold.previous = this.last;
+    if (this.last === undefined) this.first = hold;
+    else this.last.next = hold;
+    this.last = hold;
+  }
+
+  unlink(hold: Hold): void {
+    const { previous, next } = hold;
+    if (previous === undefined) this.first = next;
+    else previous.next = next;
+    if (next === undefined) this.last = previous;
+    else next.previous = previous;
+    if (hold === this.lastPlain) this.lastPlain = undefined;
+    // A remembered reservation must not keep its former neighbours alive.
+    hold.previous = undefined;
+    hold.next = undefined;
+  }
+}
+
+/** Keeps the most recent values. */
+class Ring<Value> {
+  readonly #values: Value[] = [];
+  readonly #capacity: number;
+  #at = 0;
+
+  constructor(capacity: number) {
+    this.#capacity = capacity;
+  }
+
+  /** Returns the value that the new one displaced, if any. */
+  push(value: Value): Value | undefined {
+    const displaced = this.#values[this.#at];
+    this.#values[this.#at] = value;
+    this.#at = (this.#at + 1) % this.#capacity;
+    return displaced;
+  }
+}

@@ -1,0 +1,118 @@
+import type { Instant } from '../../base/clock.js';
+import type { SectionId } from '../../model/ids.js';
+import { LeaseWait, shortestMs } from '../../model/lease.js';
+import { stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
+import type { WindowRange } from '../../model/window.js';
+import { rangeAt } from '../counters/owned-sections.js';
+
+/** The timer cuts one write timeout into at most this many buckets. */
+const BUCKETS_PER_TIMEOUT = 256;
+
+/** A short period of time. Buckets are numbered from 1 and expire in order. */
+export type Bucket = number;
+/** A bucket that has always been expired. */
+export const LONG_AGO: Bucket = 0;
+
+type Range = Pick<WindowRange, 'firstSection' | 'sectionCount'>;
+
+/**
+ * Tells when records can no longer appear for numbers that were handed out. Time is cut into buckets, so that a number
+ * needs no clock reading or timer of its own. A bucket expires one stretched write timeout after it ENDED, by the
+ * arbiter's rules for clocks that step or stop. A late timer only makes a bucket longer, which is safe.
+ */
+export class Timeline {
+  /** The bucket that has not ended yet. Every frame reads this field; only #endBucket() writes it. */
+  current: Bucket = 1;
+  #writeTimeoutMs = writeTimeoutMsOf({});
+  #stableAfterMs = 0;
+  /** The buckets that have ended but not expired, oldest first. */
+  readonly #waits: { readonly wait: LeaseWait; readonly waitMs: number }[] = [];
+  #lastExpired: Bucket = LONG_AGO;
+  #lastEndedAt: Instant | undefined;
+  #windows: readonly WindowRange[] = [];
+  /** The sections that recent tables granted, oldest first. A grant is dropped when its bucket expires. */
+  #grants: { readonly bucket: Bucket; readonly ranges: readonly Range[] }[] = [];
+
+  /** The write timeout of the newest table. */
+  get writeTimeoutMs(): number {
+    return this.#writeTimeoutMs;
+  }
+
+  /** Applies a table and the windows that came with it, which are in section order. */
+  adopt(terms: WriteTerms, windows: readonly WindowRange[], now: Instant): void {
+    this.#writeTimeoutMs = writeTimeoutMsOf(terms);
+    this.#stableAfterMs = stableAfterMsOf(terms);
+    // A base of 0 proves that no earlier owner handed out a number, so there is nothing to wait for.
+    const ranges = newlyGranted(
+      this.#windows,
+      windows.filter(({ base }) => base > 0n),
+    );
+    this.#windows = windows;
+    if (ranges.length === 0) return;
+    this.#grants.push({ bucket: this.current, ranges });
+    this.#endBucket(now);
+  }
+
+  /** Call several times a second with a fresh reading. */
+  tick(now: Instant): void {
+    const last = this.#lastEndedAt;
+    if (last === undefined || now.monoMs - last.monoMs >= this.#stableAfterMs / BUCKETS_PER_TIMEOUT) this.#endBucket(now);
+    this.expire(now);
+    this.#grants = this.#grants.filter(({ bucket }) => !this.isExpired(bucket));
+  }
+
+  /** Expires the buckets whose wait is over, for good, and returns whether there were any. */
+  expire(now: Instant): boolean {
+    const before = this.#lastExpired;
+    for (let first = this.#waits[0]; first?.wait.leftMsAt(now, first.waitMs) === 0; first = this.#waits[0]) {
+      this.#waits.shift();
+      this.#lastExpired += 1;
+    }
+    return this.#lastExpired > before;
+  }
+
+  isExpired(bucket: Bucket): boolean {
+    return bucket <= this.#lastExpired;
+  }
+
+  /**
+   * Returns the whole milliseconds until the numbers that a bucket has so far are stable, or 0 if it has expired. The
+   * result holds on any clock within the drift bound, because the wait is stretched for the fastest one.
+   */
+  leftMsOf(bucket: Bucket, now: Instant): number {
+    if (this.isExpired(bucket)) return 0;
+    const ended = this.#waits[bucket - this.#lastExpired - 1];
+    return ended === undefined ? this.#stableAfterMs : Math.max(1, Math.ceil(ended.wait.leftMsAt(now, ended.waitMs)));
+  }
+
+  /** Returns the bucket in which this node got the section. Writers of earlier owners may be busy until it expires. */
+  grantOf(section: SectionId): Bucket {
+    return this.#grants.findLast(({ ranges }) => rangeAt(ranges, section) !== undefined)?.bucket ?? LONG_AGO;
+  }
+
+  #endBucket(now: Instant): void {
+    // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
+    if (shortestMs(this.#lastEndedAt ?? now, now) < 0) for (const { wait, waitMs } of this.#waits) wait.leftMsAt(now, waitMs);
+    this.#waits.push({ wait: new LeaseWait(now), waitMs: this.#stableAfterMs });
+    this.#lastEndedAt = now;
+    this.current += 1;
+  }
+}
+
+/** Returns the parts of `windows` that `before` did not have at the same epoch. Both are in section order. */
+function newlyGranted(before: readonly WindowRange[], windows: readonly WindowRange[]): Range[] {
+  const ranges: Range[] = [];
+  const endOf = (range: Range | undefined): number => (range === undefined ? Infinity : range.firstSection + range.sectionCount);
+  let at = 0;
+  for (const window of windows) {
+    for (let from: number = window.firstSection; from < endOf(window); ) {
+      while (endOf(before[at]) <= from) at += 1;
+      const old = before[at];
+      const wasOwned = old !== undefined && old.firstSection <= from;
+      const to = Math.min(endOf(window), wasOwned ? endOf(old) : (old?.firstSection ?? Infinity));
+      if (!wasOwned || old.epoch !== window.epoch) ranges.push({ firstSection: from as SectionId, sectionCount: to - from });
+      from = to;
+    }
+  }
+  return ranges;
+}
