@@ -140,7 +140,7 @@ export function moveRequest(range: RequestedRange, toId: AllocId, reason: string
 
 /**
  * A request to correct even a small imbalance. With `primary-standby`, standbys return what they took over. The moves
- * are fixed at the first evaluation, because loads keep changing and the request must finish.
+ * are fixed at the first call, because loads keep changing and the operator waits for the moves that were listed.
  */
 export function rebalanceRequest(reason: string): OperatorRequest {
   let plan: readonly Move[] | undefined;
@@ -162,7 +162,7 @@ export function rebalanceRequest(reason: string): OperatorRequest {
         });
       return nextBatch(moves, input);
     },
-    all: planForcedRebalance,
+    all: (input) => (plan ??= planForcedRebalance(input)),
   };
 }
 

@@ -111,6 +111,13 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     lookAt: 'lease show',
     seeAlso: ['arbiter status', 'policy show'],
   },
+  keys: {
+    summary: 'Show or create the counters for text keys',
+    load: async () => (await import('./commands/keys.js')).keysCommand,
+    subcommands: ['show', 'enable'],
+    lookAt: 'keys show',
+    seeAlso: ['seq next', 'route explain', 'cluster level'],
+  },
   set: {
     summary: 'Manage sets (clusters that each serve a range of uids)',
     load: async () => (await import('./commands/set.js')).setCommand,

@@ -4,15 +4,16 @@ import { SEQ_MAX } from '../model/ids.js';
 import type { LeaseTerms } from '../model/lease.js';
 import type { Policy } from '../model/policy.js';
 import type { Geometry } from '../rpc/gen/seqsvr/v1/common.js';
-import type { AllocView, PlannedMove, SectionView } from '../rpc/gen/seqsvr/v1/placement.js';
+import type { AllocView, ListSectionsResponse, PlannedMove, SectionView } from '../rpc/gen/seqsvr/v1/placement.js';
 import { type Column, rangeText } from './output.js';
 
 /** One row of `seqctl section list`, which covers adjacent sections with equal values. */
 export interface SectionRow {
   readonly firstSection: number;
   readonly lastSection: number;
-  readonly firstUid: bigint;
-  readonly lastUid: bigint;
+  /** Key sections have no uids. */
+  readonly firstUid?: bigint;
+  readonly lastUid?: bigint;
   /** Empty if the sections are unassigned. */
   readonly alloc: string;
   readonly epoch: bigint;
@@ -29,7 +30,7 @@ export interface SectionRow {
 export const SECTION_COLUMNS: readonly Column<SectionRow>[] = [
   { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => rangeText(firstSection, lastSection) },
   { title: 'COUNT', isWide: true, cell: ({ firstSection, lastSection }) => String(lastSection - firstSection + 1) },
-  { title: 'UIDS', cell: ({ firstUid, lastUid }) => `${firstUid}..${lastUid}` },
+  { title: 'UIDS', cell: uidsText },
   { title: 'ALLOC', cell: ({ alloc }) => alloc },
   { title: 'EPOCH', cell: ({ epoch }) => String(epoch) },
   { title: 'BASE', cell: ({ base }) => String(base) },
@@ -62,12 +63,13 @@ export const MOVE_COLUMNS: readonly Column<MoveRow>[] = [
 export function sectionRow({ firstSection, sectionCount, ...section }: SectionView, geometry: Geometry): SectionRow {
   const size = BigInt(geometry.uidsPerSection);
   const end = geometry.firstUid + BigInt(firstSection + sectionCount) * size - 1n;
+  const firstUid = geometry.firstUid + BigInt(firstSection) * size;
+  // The last section may be shorter than the others.
+  const lastUid = end < geometry.lastUid ? end : geometry.lastUid;
   return {
     firstSection,
     lastSection: firstSection + sectionCount - 1,
-    firstUid: geometry.firstUid + BigInt(firstSection) * size,
-    // The last section may be shorter than the others.
-    lastUid: end < geometry.lastUid ? end : geometry.lastUid,
+    ...(firstUid > geometry.lastUid ? {} : { firstUid, lastUid }),
     alloc: section.allocId,
     epoch: section.epoch,
     base: section.base,
@@ -76,6 +78,15 @@ export function sectionRow({ firstSection, sectionCount, ...section }: SectionVi
     next: section.nextAllocId,
     isPinned: section.isPinned,
   };
+}
+
+export function uidsText({ firstUid, lastUid }: Pick<SectionRow, 'firstUid' | 'lastUid'>): string {
+  return firstUid === undefined ? 'keys' : `${firstUid}..${lastUid}`;
+}
+
+/** Returns the ranges of uid sections, followed by those of key sections. */
+export function allSectionsOf({ sections, keys }: ListSectionsResponse): readonly SectionView[] {
+  return [...sections, ...(keys?.sections ?? [])];
 }
 
 export function moveRow({ firstSection, sectionCount, fromAllocId, toAllocId, reason }: PlannedMove): MoveRow {

@@ -4,7 +4,7 @@ import type { Policy } from '../model/policy.js';
 import { NO_SETS, type SetMap } from '../model/sets.js';
 import { policyFromWire, policyToWire, setMapFromWire } from '../rpc/codec/model.js';
 import { AdminServiceService as Admin, type ListMembersResponse, type StoreMember } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type GetArbiterResponse, PlacementServiceService as Placement } from '../rpc/gen/seqsvr/v1/placement.js';
+import { type GetArbiterResponse, type ListSectionsResponse, PlacementServiceService as Placement } from '../rpc/gen/seqsvr/v1/placement.js';
 import type { ConnectionArgs } from './connection.js';
 import { withPool } from './inspect.js';
 import { bestOf, StoreFinder } from './store-finder.js';
@@ -116,6 +116,22 @@ export class StoreSession {
 
 export function fetchArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {
   return finder.callLeader((channel, options) => channel.call(Placement.getArbiter, {}, options));
+}
+
+/** Lists the sections of one AllocSvr, or by default all sections. */
+export function fetchSections(finder: StoreFinder, allocId = ''): Promise<ListSectionsResponse> {
+  return finder.callLeader((channel, options) => channel.call(Placement.listSections, { allocId }, options));
+}
+
+/** Throws INVALID_ARGUMENT, naming the stores that do not support `level`. An old leader could not explain that itself. */
+export async function requireStoresKnow(finder: StoreFinder, level: number, what: string): Promise<void> {
+  const behind = (await finder.search()).filter(({ status }) => (status.knownLevel ?? 0) < level);
+  if (behind.length === 0) return;
+  const names = [...new Set(behind.map(({ status }) => `${status.name} (${status.version})`))].sort().join(', ');
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `${what} needs level ${level} of the cluster, and an older program runs on ${names}: upgrade every node, then run 'seqctl cluster level raise'`,
+  );
 }
 
 /** Returns the committed policy. */

@@ -61,7 +61,7 @@ export function checkKeySlots(slots: KeySlots): void {
 }
 
 /** Throws INVALID_ARGUMENT unless the count is an integer in [1, 2^31]. */
-export function checkKeySlotCount(slotCount: number): void {
+function checkKeySlotCount(slotCount: number): void {
   if (!Number.isInteger(slotCount) || slotCount < 1 || slotCount > KEY_SLOTS_MAX)
     throw invalid(`the number of key slots must be a whole number in [1, ${KEY_SLOTS_MAX}], got ${slotCount}`);
 }

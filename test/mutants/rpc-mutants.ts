@@ -82,8 +82,8 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('table-with-a-hole', {
     rule: 'F24, F31: a routing table covers every section once',
     file: 'rpc/codec/model.ts',
-    from: 'if (covered !== sectionCountOf(geometry))',
-    to: 'if (covered > sectionCountOf(geometry))',
+    from: 'if (covered !== sectionCount)',
+    to: 'if (covered > sectionCount)',
     test: ['rpc/codec/model.test.ts', 'refuses a table with a section left out'],
   }),
   mutant('raft-term-goes-down-in-an-append', {

@@ -2,8 +2,10 @@ import { formatDuration, parseDurationMs } from '../../base/duration.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { parsePpm } from '../../config/fields.js';
 import { EXIT } from '../../daemon/exit.js';
+import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
+import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../model/stable.js';
 import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.js';
@@ -11,7 +13,8 @@ import { asLeaf, type Choose, type Command, defineCommand } from '../command.js'
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, parseInteger, REASON, YES } from '../connection.js';
 import { print } from '../output.js';
 import { type CommittedLease, leaseText, policyText } from '../placement-rows.js';
-import { fetchArbiter, reasonFor, setPolicy, withSession } from '../session.js';
+import { fetchArbiter, reasonFor, requireStoresKnow, setPolicy, withSession } from '../session.js';
+import type { StoreFinder } from '../store-finder.js';
 import { confirm, type Streams } from '../terminal.js';
 
 /** `seqctl policy ...` */
@@ -78,12 +81,18 @@ export function leaseCommand(streams: Streams, choose: Choose): Command {
             .option('lease', { type: 'string', describe: 'Lease duration, such as 5s; must be longer than two election rounds', requiresArg: true })
             .option('drift', { type: 'string', describe: 'Maximum clock rate error, such as 1%', requiresArg: true })
             .option('margin', { type: 'string', describe: 'Extra wait before a failover, such as 100ms', requiresArg: true })
+            .option('write-timeout', {
+              type: 'string',
+              describe: 'Time that a writer has to store its record, such as 30s; can only be raised',
+              requiresArg: true,
+            })
             .options({ yes: YES, 'dry-run': DRY_RUN, reason: REASON })
             .example('$0 lease set --lease 5s', 'Lengthen the lease, effective immediately')
+            .example('$0 lease set --write-timeout 30s', 'Allow slower writers; readers wait longer for one that died')
             .example('$0 lease set --lease 2s --dry-run', 'Preview a shorter lease; failover gets faster once the old wait has elapsed'),
         (args) =>
           choose(async () => {
-            const flags = { lease: args.lease, drift: args.drift, margin: args.margin };
+            const flags = { lease: args.lease, drift: args.drift, margin: args.margin, writeTimeout: args['write-timeout'] };
             return leaseSet({ ...parseConnection(args), ...flags, isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason }, streams);
           }),
       )
@@ -138,25 +147,66 @@ function policySet(args: ChangeArgs & PolicyFlags, streams: Streams): Promise<nu
 
 /** `seqctl lease show`. */
 function leaseShow(args: ConnectionArgs, streams: Streams): Promise<number> {
-  return withSession(args, streams, async ({ finder }) => printLease(streams, args, committed((await fetchArbiter(finder)).lease)));
+  return withSession(args, streams, async ({ finder }) => printLease(streams, args, await fetchTiming(finder)));
 }
 
 /** `seqctl lease set` changes only the given settings. */
-function leaseSet(args: ChangeArgs & LeaseFlags, streams: Streams): Promise<number> {
-  requireSome(args, 'lease set', ['--lease', '--drift', '--margin'], [args.lease, args.drift, args.margin]);
+function leaseSet(args: ChangeArgs & LeaseFlags & { readonly writeTimeout: string | undefined }, streams: Streams): Promise<number> {
+  const leaseFlags = [args.lease, args.drift, args.margin];
+  requireSome(args, 'lease set', ['--lease', '--drift', '--margin', '--write-timeout'], [...leaseFlags, args.writeTimeout]);
+  const changesLease = leaseFlags.some((flag) => flag !== undefined);
   return withSession(args, streams, async ({ finder }) => {
-    const before = committed((await fetchArbiter(finder)).lease);
-    const wanted = changedLease(before, args);
-    const waitMs = Math.max(before.waitMs, waitMsOf(wanted));
-    if (args.isDryRun) return printLease(streams, args, { ...wanted, waitMs });
-    const consequence = `this changes how long every AllocSvr serves without renewing its lease, and so how long a failover takes:
-  from  ${leaseText(before)}
-  to    ${leaseText({ ...wanted, waitMs: waitMsOf(wanted) })}`;
+    const before = await fetchTiming(finder);
+    const terms = changedLease(before.lease, args);
+    let lease = { ...terms, waitMs: Math.max(before.lease.waitMs, waitMsOf(terms)) };
+    const writeTimeoutMs = raisedWriteTimeout(before.writeTimeoutMs, args.writeTimeout);
+    const raisesTimeout = writeTimeoutMs > before.writeTimeoutMs;
+    if (raisesTimeout) await requireStoresKnow(finder, KEYS_LEVEL, 'changing the write timeout');
+    if (args.isDryRun || (!changesLease && !raisesTimeout)) return printLease(streams, args, { lease, writeTimeoutMs });
+    const leaseChange = `this changes how long every AllocSvr serves without renewing its lease, and so how long a failover takes:
+  from  ${leaseText(before.lease)}
+  to    ${leaseText({ ...terms, waitMs: waitMsOf(terms) })}`;
+    const timeoutChange = `this raises the write timeout, which can never be lowered again:
+  from  ${writeTimeoutText(before)}
+  to    ${writeTimeoutText({ lease, writeTimeoutMs })}`;
+    const consequence = [...(changesLease ? [leaseChange] : []), ...(raisesTimeout ? [timeoutChange] : [])].join('\n');
     await confirm({ consequence, word: 'lease', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-    const request = { lease: { ...wanted, waitMs }, reason: reasonFor(leaseText({ ...wanted, waitMs }), args.reason) };
-    const answer = await finder.callLeader((channel, options) => channel.call(Placement.setLease, request, options));
-    return printLease(streams, args, committed(answer.lease));
+    if (changesLease) {
+      const request = { lease, reason: reasonFor(leaseText(lease), args.reason) };
+      lease = committed((await finder.callLeader((channel, options) => channel.call(Placement.setLease, request, options))).lease);
+      if (raisesTimeout) streams.output.talk('the lease settings are changed; raising the write timeout');
+    }
+    // This change comes last, because it cannot be undone.
+    if (raisesTimeout) {
+      const request = { writeTimeoutMs, reason: reasonFor(`write timeout ${formatDuration(writeTimeoutMs)}`, args.reason) };
+      await finder.callLeader((channel, options) => channel.call(Placement.raiseWriteTimeout, request, options));
+    }
+    return printLease(streams, args, { lease, writeTimeoutMs });
   });
+}
+
+/** The settings that `seqctl lease` shows and changes. */
+interface Timing {
+  readonly lease: CommittedLease;
+  readonly writeTimeoutMs: number;
+}
+
+async function fetchTiming(finder: StoreFinder): Promise<Timing> {
+  const arbiter = await fetchArbiter(finder);
+  return { lease: committed(arbiter.lease), writeTimeoutMs: writeTimeoutMsOf(arbiter) };
+}
+
+/** Applies the flag to the write timeout. Throws INVALID_ARGUMENT if it is out of range or lower. */
+export function raisedWriteTimeout(beforeMs: number, flag: string | undefined): number {
+  const wantedMs = flag === undefined ? beforeMs : parseDurationMs(flag);
+  checkWriteTimeout(wantedMs);
+  if (wantedMs < beforeMs)
+    throw new SeqError('INVALID_ARGUMENT', `the write timeout can only be raised: it is ${formatDuration(beforeMs)}, got ${flag}`);
+  return wantedMs;
+}
+
+function writeTimeoutText({ lease, writeTimeoutMs }: Timing): string {
+  return `write timeout ${formatDuration(writeTimeoutMs)}: readers wait up to ${formatDuration(stableAfterMsOf({ ...lease, writeTimeoutMs }))} for a silent writer`;
 }
 
 /** Applies the flags to a policy. Throws INVALID_ARGUMENT. */
@@ -195,8 +245,9 @@ function printPolicy({ output }: Streams, args: ConnectionArgs, policy: Policy):
   return EXIT.ok;
 }
 
-function printLease({ output }: Streams, args: ConnectionArgs, lease: CommittedLease): number {
-  print(output, args.output, { kind: 'Lease', body: { lease }, table: `${leaseText(lease)}\n` });
+function printLease({ output }: Streams, args: ConnectionArgs, timing: Timing): number {
+  const { lease } = timing;
+  print(output, args.output, { kind: 'Lease', body: timing, table: `${leaseText(lease)}\n${writeTimeoutText(timing)}\n` });
   const laterMs = waitMsOf(lease);
   if (laterMs < lease.waitMs) {
     output.talk(

@@ -3,9 +3,10 @@ import { isoTime, systemClock } from '../../base/clock.js';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { contains, locate } from '../../model/geometry.js';
-import { parseUid, type Uid } from '../../model/ids.js';
-import { type RouteRow, routeRowsOf, type RoutingTable } from '../../model/routing.js';
-import { setOf } from '../../model/sets.js';
+import type { Uid } from '../../model/ids.js';
+import { encodeKey, locateKey, servedKeySlotsOf } from '../../model/keys.js';
+import { type KeyRouteRow, keyRouteRowsOf, type RouteRow, routeRowsOf, RoutingIndex, type RoutingTable } from '../../model/routing.js';
+import { keySetOf, setOf } from '../../model/sets.js';
 import { showVersion } from '../../model/version.js';
 import { versionToWire } from '../../rpc/codec/model.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
@@ -17,11 +18,20 @@ import {
   type RouteStep,
 } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, type ConnectionFlags, parseConnection, parseInteger } from '../connection.js';
+import {
+  budgetOf,
+  CONNECTION_OPTIONS,
+  type ConnectionArgs,
+  type ConnectionFlags,
+  COUNTER_OPTIONS,
+  parseConnection,
+  parseCounterArgs,
+  parseInteger,
+} from '../connection.js';
 import { fetchTable, withPool } from '../inspect.js';
 import { type Column, type Output, print, rangeText, renderTable } from '../output.js';
-import { allocRow, type AllocRow, sectionRow, type SectionRow } from '../placement-rows.js';
-import { fetchArbiter, fetchSetMap, withSession } from '../session.js';
+import { allocRow, type AllocRow, allSectionsOf, sectionRow, type SectionRow, uidsText } from '../placement-rows.js';
+import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../session.js';
 import { StoreFinder } from '../store-finder.js';
 import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
@@ -81,20 +91,22 @@ function addDiff(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose)
 
 function addExplain(group: Argv<ConnectionFlags>, streams: Streams, choose: Choose): void {
   group.command(
-    'explain <uid>',
-    'Show the section, owner, epoch, window, lease and planned move for a uid',
+    'explain [uid]',
+    'Show the section, owner, epoch, window, lease and planned move for a uid or a key',
     (leaf) =>
       asLeaf(leaf)
-        .positional('uid', { type: 'string', demandOption: true, describe: 'User ID' })
-        .example('$0 route explain 42', 'Explain where calls for uid 42 go, or why they wait'),
-    (args) => choose(async () => routeExplain({ ...parseConnection(args), uid: args.uid }, streams)),
+        .positional('uid', { type: 'string', describe: 'User ID' })
+        .options(COUNTER_OPTIONS)
+        .example('$0 route explain 42', 'Explain where calls for uid 42 go, or why they wait')
+        .example('$0 route explain --key inbox/ada', 'Show the slot of a key and where its calls go'),
+    (args) => choose(async () => routeExplain(parseCounterArgs(args), streams)),
   );
 }
 
-const COLUMNS: readonly Column<RouteRow>[] = [
+const COLUMNS: readonly Column<KeyRouteRow & Partial<RouteRow>>[] = [
   { title: 'SECTIONS', cell: ({ firstSection, lastSection }) => `${firstSection}..${lastSection}` },
   { title: 'COUNT', isWide: true, cell: ({ firstSection, lastSection }) => String(lastSection - firstSection + 1) },
-  { title: 'UIDS', cell: ({ firstUid, lastUid }) => `${firstUid}..${lastUid}` },
+  { title: 'UIDS', cell: uidsText },
   { title: 'ALLOC', cell: ({ alloc }) => alloc },
   { title: 'ADDRESS', cell: ({ address }) => address },
   { title: 'EPOCH', cell: ({ epoch }) => String(epoch) },
@@ -105,11 +117,12 @@ async function routeShow(args: ConnectionArgs, output: Output): Promise<number> 
   return withPool(args, async (pool) => {
     const table = await fetchTable(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs });
     const routes = routeRowsOf(table);
+    const keyRoutes = keyRouteRowsOf(table);
     const { version, geometry, stores, allocs } = table;
     print(output, args.output, {
       kind: 'RoutingTable',
-      body: { version: versionToWire(version), geometry, stores, allocs, routes },
-      table: `routing version ${showVersion(version)}\n\n${renderTable(COLUMNS, routes, args.output)}`,
+      body: { version: versionToWire(version), geometry, stores, allocs, routes, ...(keyRoutes.length === 0 ? {} : { keyRoutes }) },
+      table: `routing version ${showVersion(version)}\n\n${renderTable(COLUMNS, [...routes, ...keyRoutes], args.output)}`,
     });
     return EXIT.ok;
   });
@@ -143,20 +156,32 @@ export interface Explanation {
   readonly leaderError: string;
 }
 
+/** The result of `seqctl route explain --key`. */
+export interface KeyExplanation extends Omit<Explanation, 'uid' | 'firstUid' | 'lastUid'> {
+  readonly key: string;
+  /** Keys with the same value share a counter. */
+  readonly keySlot: number;
+}
+
+type CounterArgs = ReturnType<typeof parseCounterArgs>;
+
 /**
- * `seqctl route explain UID` prints fewer details without a leader. Throws INVALID_ARGUMENT if the uid belongs to
+ * `seqctl route explain` prints fewer details without a leader. Throws INVALID_ARGUMENT if the counter belongs to
  * another set.
  */
-async function routeExplain(args: ConnectionArgs & { readonly uid: string }, streams: Streams): Promise<number> {
-  const uid = parseUid(args.uid);
+async function routeExplain(args: CounterArgs, streams: Streams): Promise<number> {
+  const { counter } = args;
   return withPool(args, async (pool) => {
     const { endpoints, timeoutMs } = args;
     const leftMs = budgetOf(timeoutMs, systemClock);
     const table = await fetchTable(endpoints, { pool, clock: systemClock, timeoutMs });
     const finder = new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
-    if (!contains(table.geometry, uid)) await rejectOtherSet(finder, uid);
-    const explanation = { ...explainFromTable(table, uid), ...(await fetchLeaderDetails(finder, locate(table.geometry, uid).section, table)) };
-    print(streams.output, args.output, { kind: 'RouteExplanation', body: explanation, table: explainText(explanation) });
+    const isHere = counter.key === undefined ? contains(table.geometry, counter.uid) : servedKeySlotsOf(table) !== undefined;
+    if (!isHere) await rejectOtherSet(finder, counter, table);
+    const route = counter.key === undefined ? explainFromTable(table, counter.uid) : explainKey(table, counter.key);
+    const explanation = { ...route, ...(await fetchLeaderDetails(finder, route.section, table)) };
+    const kind = counter.key === undefined ? 'RouteExplanation' : 'KeyRouteExplanation';
+    print(streams.output, args.output, { kind, body: explanation, table: explainText(explanation) });
     return EXIT.ok;
   });
 }
@@ -174,10 +199,26 @@ export function explainFromTable(table: RoutingTable, uid: Uid): Omit<Explanatio
   return { uid, section, slot, firstUid, lastUid, alloc, address, epoch, routingVersion: versionToWire(table.version) };
 }
 
-export function explainText(explanation: Explanation): string {
-  const { uid, section, slot, firstUid, lastUid, alloc, address, epoch, routingVersion, leader, leaderError } = explanation;
+/** Returns the part of a key's explanation that needs only the routing table. Throws like locateKey(). */
+export function explainKey(table: RoutingTable, key: string): Omit<KeyExplanation, 'leader' | 'leaderError'> {
+  const location = locateKey(table, encodeKey(key));
+  const { alloc, epoch } = new RoutingIndex(table).ownerOf(location.section);
+  return {
+    key,
+    ...location,
+    alloc: alloc?.id ?? '',
+    address: alloc?.address ?? '',
+    epoch: BigInt(epoch),
+    routingVersion: versionToWire(table.version),
+  };
+}
+
+export function explainText(explanation: Explanation | KeyExplanation): string {
+  const { section, slot, alloc, address, epoch, routingVersion, leader, leaderError } = explanation;
   const lines = [
-    `uid ${uid} is slot ${slot} of section ${section} (uids ${firstUid}..${lastUid})`,
+    'uid' in explanation
+      ? `uid ${explanation.uid} is slot ${slot} of section ${section} (uids ${uidsText(explanation)})`
+      : `key ${JSON.stringify(explanation.key)} hashes to key slot ${explanation.keySlot}, which is slot ${slot} of section ${section}`,
     alloc === ''
       ? `nobody serves it, by routing version ${showVersion(routingVersion)}`
       : `${alloc} at ${address} serves it in epoch ${epoch}, by routing version ${showVersion(routingVersion)}`,
@@ -187,7 +228,7 @@ export function explainText(explanation: Explanation): string {
   return `${lines.join('\n')}\n`;
 }
 
-function leaderLines({ section, owner, heldBackBy }: LeaderDetails, { alloc }: Explanation): string[] {
+function leaderLines({ section, owner, heldBackBy }: LeaderDetails, { alloc }: Pick<Explanation, 'alloc'>): string[] {
   const { base, maxSeq, headroom, next } = section;
   const lines = [
     `its numbers of this epoch lie above ${base}; up to ${maxSeq} may be handed out before the next raise, ${headroom} are left after that`,
@@ -211,7 +252,7 @@ async function fetchLeaderDetails(
   { geometry }: RoutingTable,
 ): Promise<Pick<Explanation, 'leader' | 'leaderError'>> {
   try {
-    const sections = await finder.callLeader((channel, options) => channel.call(Placement.listSections, { allocId: '' }, options));
+    const sections = await fetchSections(finder);
     return { leader: leaderDetails(section, { sections, arbiter: await fetchArbiter(finder), geometry }), leaderError: '' };
   } catch (error) {
     if (!SeqError.is(error)) throw error;
@@ -223,24 +264,25 @@ function leaderDetails(
   id: number,
   { sections, arbiter, geometry }: { sections: ListSectionsResponse; arbiter: GetArbiterResponse; geometry: RoutingTable['geometry'] },
 ): LeaderDetails {
-  const range = sections.sections.find(({ firstSection, sectionCount }) => firstSection <= id && id < firstSection + sectionCount);
+  const range = allSectionsOf(sections).find(({ firstSection, sectionCount }) => firstSection <= id && id < firstSection + sectionCount);
   if (range === undefined) throw new SeqError('PROTOCOL', `a list of sections without section ${id}`);
   const section = sectionRow({ ...range, firstSection: id, sectionCount: 1 }, geometry);
   const owner = arbiter.allocs.find((alloc) => alloc.id === range.allocId);
   return { section, owner: owner === undefined ? undefined : allocRow(owner), heldBackBy: arbiter.heldBackBy };
 }
 
-/** Throws an error that names the uid's set. If the set is unknown, it returns and lets locate() reject the uid. */
-async function rejectOtherSet(finder: StoreFinder, uid: Uid): Promise<void> {
+/** Throws an error that names the counter's set. It returns if no other set has it, and the lookup then fails. */
+async function rejectOtherSet(finder: StoreFinder, counter: CounterArgs['counter'], { clusterId }: RoutingTable): Promise<void> {
   const set = await fetchSetMap(finder).then(
-    (map) => setOf(map, uid),
+    (map) => (counter.key === undefined ? setOf(map, counter.uid) : keySetOf(map)),
     (error: unknown) => {
       if (!SeqError.is(error)) throw error;
       return undefined;
     },
   );
-  if (set !== undefined) {
-    throw new SeqError('INVALID_ARGUMENT', `uid ${uid} belongs to set ${set.name}: ask there, with --endpoints ${set.seeds.join(',')}`);
+  if (set !== undefined && set.clusterId !== clusterId) {
+    const what = counter.key === undefined ? `uid ${counter.uid}` : 'every key';
+    throw new SeqError('INVALID_ARGUMENT', `${what} belongs to set ${set.name}: ask there, with --endpoints ${set.seeds.join(',')}`);
   }
 }
 

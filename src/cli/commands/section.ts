@@ -1,7 +1,6 @@
 import type { Argv } from 'yargs';
 import { SeqError } from '../../base/errors.js';
 import { EXIT } from '../../daemon/exit.js';
-import { sectionCountOf } from '../../model/geometry.js';
 import { parseAllocId } from '../../model/ids.js';
 import { showVersion } from '../../model/version.js';
 import { geometryFromWire } from '../../rpc/codec/model.js';
@@ -19,9 +18,8 @@ import {
   YES,
 } from '../connection.js';
 import { print, rangeText, renderTable } from '../output.js';
-import { MOVE_COLUMNS, moveRow, type MoveRow, parseSectionRange, progressOf, SECTION_COLUMNS, sectionRow } from '../placement-rows.js';
-import { type StoreSession, reasonFor, withSession } from '../session.js';
-import type { StoreFinder } from '../store-finder.js';
+import { allSectionsOf, MOVE_COLUMNS, moveRow, type MoveRow, parseSectionRange, progressOf, SECTION_COLUMNS, sectionRow } from '../placement-rows.js';
+import { fetchSections, type StoreSession, reasonFor, withSession } from '../session.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
@@ -29,6 +27,8 @@ const PLAN = { type: 'boolean', alias: 'dry-run', default: false, describe: 'Sho
 
 /** Short, because a move takes only a few commits. */
 const POLL_EVERY_MS = 50;
+/** Moves count as cancelled once no section has been moving for this long. The arbiter pauses for at most 1 s. */
+const STALLED_AFTER_MS = 3_000;
 
 /** `seqctl section ...` */
 export function sectionCommand(streams: Streams, choose: Choose): Command {
@@ -137,11 +137,13 @@ interface MoveArgs extends ConnectionArgs {
 function sectionList(args: ConnectionArgs & { readonly alloc: string | undefined }, streams: Streams): Promise<number> {
   const allocId = args.alloc === undefined ? '' : parseAllocId(args.alloc);
   return withSession(args, streams, async ({ finder }) => {
-    const { version, geometry, rows } = decodeSections(await listSections(finder, allocId));
+    const { version, geometry, rows } = decodeSections(await fetchSections(finder, allocId));
+    const sections = rows.filter(({ firstUid }) => firstUid !== undefined);
+    const keySections = rows.slice(sections.length);
     const head = `routing version ${showVersion(version)}\n\n`;
     print(streams.output, args.output, {
       kind: 'SectionList',
-      body: { version, geometry, sections: rows },
+      body: { version, geometry, sections, ...(keySections.length === 0 ? {} : { keySections }) },
       table: head + renderTable(SECTION_COLUMNS, rows, args.output),
     });
     return EXIT.ok;
@@ -153,11 +155,10 @@ function sectionShow(args: ConnectionArgs & { readonly section: string }, stream
   const { firstSection: id, sectionCount } = parseSectionRange(args.section);
   if (sectionCount !== 1) throw new SeqError('INVALID_ARGUMENT', `section show takes one section, got ${args.section}`);
   return withSession(args, streams, async ({ finder }) => {
-    const { geometry, rows, sections } = decodeSections(await listSections(finder, ''));
+    const { geometry, rows, sections } = decodeSections(await fetchSections(finder));
     const at = rows.findIndex(({ firstSection, lastSection }) => firstSection <= id && id <= lastSection);
     const range = sections[at];
-    if (range === undefined)
-      throw new SeqError('INVALID_ARGUMENT', `section ${id} is not one of this set, which has 0..${sectionCountOf(geometry) - 1}`);
+    if (range === undefined) throw new SeqError('INVALID_ARGUMENT', `section ${id} is not one of this set, which has 0..${rows.at(-1)?.lastSection}`);
     const row = sectionRow({ ...range, firstSection: id, sectionCount: 1 }, geometry);
     print(streams.output, args.output, { kind: 'Section', body: { section: row }, table: renderTable(SECTION_COLUMNS, [row], args.output) });
     return EXIT.ok;
@@ -185,7 +186,9 @@ function sectionRebalance(args: MoveArgs, streams: Streams): Promise<number> {
       word: 'rebalance',
       emptyMessage: 'nothing to move: the sections are spread evenly',
       send: (isDryRun) =>
-        session.finder.callLeader((channel, options) => channel.call(Placement.rebalance, { isDryRun, reason: args.reason }, options)),
+        session.finder.callLeader((channel, options) =>
+          channel.call(Placement.rebalance, { isDryRun, reason: args.reason, listsKeys: true }, options),
+        ),
     }),
   );
 }
@@ -224,26 +227,31 @@ function printMoves(
   return EXIT.ok;
 }
 
-/** Throws UNAVAILABLE if moves were cancelled, or TIMEOUT if they outlast the command's timeout. */
-async function untilMoved(session: StoreSession, moves: readonly MoveRow[]): Promise<void> {
+/**
+ * Waits for the moves. They run in batches, so a section that is not moving yet may only be waiting for its turn.
+ * Throws UNAVAILABLE if moves were cancelled, or TIMEOUT if they outlast the command's timeout.
+ */
+export async function untilMoved(session: StoreSession, moves: readonly MoveRow[]): Promise<void> {
   let failure: string | undefined;
+  let lastActive = { done: 0, leftMs: session.finder.leftMs };
   const poll = async (): Promise<string | undefined> => {
-    const { total, done, inFlight } = progressOf(moves, (await listSections(session.finder, '')).sections);
+    const sections = allSectionsOf(await fetchSections(session.finder));
+    const { total, done, inFlight } = progressOf(moves, sections);
     if (done === total) return undefined;
     const word = `${done} of ${total} sections have moved`;
-    if (done + inFlight === total) return word;
-    failure = `${word}; ${total - done - inFlight} were cancelled or assigned elsewhere; see 'seqctl arbiter history'`;
+    const { leftMs } = session.finder;
+    if (done !== lastActive.done || sections.some(({ nextAllocId }) => nextAllocId !== '')) lastActive = { done, leftMs };
+    if (lastActive.leftMs - leftMs < STALLED_AFTER_MS) return `${word}, ${inFlight} are moving`;
+    failure = `${word}; ${total - done} were cancelled or assigned elsewhere; see 'seqctl arbiter history'`;
     return undefined;
   };
   await session.pollUntil('moving the sections', poll, POLL_EVERY_MS);
   if (failure !== undefined) throw new SeqError('UNAVAILABLE', failure, { definite: true });
 }
 
-function listSections(finder: StoreFinder, allocId: string): Promise<ListSectionsResponse> {
-  return finder.callLeader((channel, options) => channel.call(Placement.listSections, { allocId }, options));
-}
-
-function decodeSections({ sections, version, geometry }: ListSectionsResponse) {
+function decodeSections(response: ListSectionsResponse) {
+  const { version, geometry } = response;
+  const sections = allSectionsOf(response);
   if (version === undefined) throw new SeqError('PROTOCOL', 'a list of sections without a version');
   const decoded = geometryFromWire(geometry);
   return { version, geometry: decoded, sections, rows: sections.map((section) => sectionRow(section, decoded)) };

@@ -1,14 +1,14 @@
 import { SeqError } from '../../base/errors.js';
-import { EXIT } from '../../daemon/exit.js';
+import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { splitAddress } from '../../model/address.js';
 import { parseName } from '../../model/ids.js';
 import { checkSetChange, parseSetMap, type SetEntry, type SetMap } from '../../model/sets.js';
 import { setMapToWire } from '../../rpc/codec/model.js';
-import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
 import { type Column, print, renderTable } from '../output.js';
-import { fetchSetMap, reasonFor, withSession } from '../session.js';
+import { fetchArbiter, fetchSections, fetchSetMap, reasonFor, withSession } from '../session.js';
 import { bestOf, type StoreFinder } from '../store-finder.js';
 import { confirm, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
@@ -55,12 +55,17 @@ export function setCommand(streams: Streams, choose: Choose): Command {
               describe: 'Name for the set at --endpoints, which owns the map (first use only)',
               requiresArg: true,
             })
+            .option('abandon-keys', {
+              type: 'boolean',
+              default: false,
+              describe: 'Add a set that may have counted keys; they continue from their counters in the home set',
+            })
             .options({ 'dry-run': DRY_RUN, yes: YES, reason: REASON })
             .example('$0 set add west --seeds 10.0.1.1:7071,10.0.1.2:7071', 'Add a set; its uids must not overlap those of other sets')
             .example('$0 set add west --seeds 10.0.1.1:7071 --dry-run', 'Preview the new set map'),
         (args) =>
           choose(async () => {
-            const how = { isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason };
+            const how = { isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason, abandonsKeys: args['abandon-keys'] };
             const options = { ...parseConnection(args, ADD_TIMEOUT_DEFAULT), name: args.name, seeds: args.seeds, home: args.home };
             return setAdd({ ...options, ...how }, streams);
           }),
@@ -97,6 +102,7 @@ interface SetAddArgs extends ConnectionArgs {
   readonly seeds: string;
   /** The name for the home set if there is no map yet. */
   readonly home: string;
+  readonly abandonsKeys: boolean;
   readonly isDryRun: boolean;
   readonly isConfirmed: boolean;
   readonly reason: string;
@@ -132,11 +138,15 @@ function setAdd(args: SetAddArgs, streams: Streams): Promise<number> {
     for (let attempt = 1; ; attempt += 1) {
       const change = await planChange(homeFinder, { added, home, endpoints: args.endpoints });
       refuseForeign(await fetchSetMap(finder.elsewhere(seeds, SET_LIMIT_MS)), { added, homeId: homeIdOf(change.map) });
+      const addedFinder = finder.elsewhere(seeds, finder.leftMs);
+      const retiresKeys = change.type === 'commit' && name !== change.map.home && (await checkKeys({ addedFinder, homeFinder }, args));
       if (args.isDryRun) return printResult(streams, args, { map: change.map, copies: [] });
       if (change.type === 'commit') {
         if (!args.isConfirmed) streams.output.talk(tableOf(change.map).trimEnd());
         const consequence = `set ${name} gets uids ${added.firstUid}..${added.lastUid}: ranges never move, so this cannot be taken back`;
         await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
+        // Retire BEFORE the map names the set, so that two sets of one map never serve keys, even if a copy fails.
+        if (retiresKeys) await retireKeys(addedFinder, reasonFor(`keys belong to set ${change.map.home}`, args.reason));
         if (!(await tryCommit(homeFinder, change.map, { attempt, reason: reasonFor(`add set ${name}`, args.reason) }))) continue;
       }
       return printResult(streams, args, { map: change.map, copies: await copyToAll(finder, change.map) });
@@ -178,6 +188,43 @@ async function planChange(
   const stores = (await homeFinder.search()).flatMap(({ store }) => store.members.map(({ address }) => address));
   const seeds = [...new Set(stores.length > 0 ? stores : endpoints)].slice(0, SEEDS_MAX);
   return planSetAdd(before, { added, home: await entryOf(homeFinder, { name: home, seeds }) });
+}
+
+/**
+ * Returns whether the added set still serves keys, which it must leave to the home set. Throws RefusedError if that
+ * could repeat numbers, or would leave no set that can serve keys.
+ */
+async function checkKeys(
+  { addedFinder, homeFinder }: { readonly addedFinder: StoreFinder; readonly homeFinder: StoreFinder },
+  { name, abandonsKeys }: SetAddArgs,
+): Promise<boolean> {
+  const { keys } = await fetchSections(addedFinder);
+  if (keys === undefined || keys.isRetired) return false;
+  if ((await fetchSections(homeFinder)).keys?.isRetired === true)
+    throw new RefusedError('nothing was done: the set at --endpoints has left its keys to another set, so it cannot be the home set');
+  if (abandonsKeys || !(await mayHaveCountedKeys(addedFinder, keys))) return true;
+  throw new RefusedError(
+    `nothing was done: set ${name} may have counted keys, and only the home set serves keys, so their numbers would repeat; ` +
+      'stop its writers, advance each of its keys in the home set, then give --abandon-keys',
+  );
+}
+
+/** The stores see only earlier epochs, so the owners are asked too. An owner that does not answer may have counted. */
+async function mayHaveCountedKeys(finder: StoreFinder, { sections }: KeySections): Promise<boolean> {
+  if (sections.some(({ base }) => base > 0n)) return true;
+  const firstKeySection = sections[0]?.firstSection ?? 0;
+  const owners = (await fetchArbiter(finder)).allocs.filter(({ id }) => sections.some(({ allocId }) => allocId === id));
+  const statuses = await Promise.all(owners.map(({ address }) => finder.statusAt(address)));
+  return statuses.some((status) => {
+    if (status?.role?.$case !== 'alloc') return true;
+    const { sections: used, residentUidCount } = status.role.value;
+    const isComplete = used.reduce((sum, use) => sum + use.residentUidCount, 0n) >= residentUidCount;
+    return !isComplete || used.some(({ section, trueMax }) => section >= firstKeySection && trueMax > 0n);
+  });
+}
+
+async function retireKeys(finder: StoreFinder, reason: string): Promise<void> {
+  await finder.callLeader((channel, options) => channel.call(Placement.retireKeys, { reason }, options));
 }
 
 /** Commits the map. Returns false if a concurrent change won, in which case the caller plans again. */

@@ -76,6 +76,10 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   voices.output.talk(
     'move each folder to the dataDir of its store, then start all stores; then start the AllocSvrs, which get their sections from the stores',
   );
+  if (replica.state.cluster?.keySlots === undefined)
+    voices.output.talk(
+      "the snapshot has no key slots; to use keys, run 'seqctl keys enable --bump N' with N above every number that a key may have had",
+    );
   return EXIT.ok;
 }
 

@@ -163,17 +163,15 @@ function convertTable(table: RoutingTable): common.RoutingTable {
     stores: table.stores.map(({ id, name, address }) => ({ id, name, address })),
     clusterId: table.clusterId ?? '',
     formerClusterIds: [...(table.formerClusterIds ?? [])],
-    ...optional('keys', table.keySlots && { slots: keySlotsToWire(table.keySlots), runs: keys.map(rangeToWire) }),
-    ...pickWriteTerms(table),
+    keys: table.keySlots && { slots: keySlotsToWire(table.keySlots), runs: keys.map(rangeToWire) },
+    writeTimeoutMs: table.writeTimeoutMs,
+    driftPpm: table.driftPpm,
+    marginMs: table.marginMs,
   };
 }
 
 function rangeToWire({ sectionCount, alloc, epoch }: SectionRange): common.SectionRun {
   return { sectionCount, alloc: alloc === undefined ? 0 : alloc + 1, epoch: BigInt(epoch) };
-}
-
-function pickWriteTerms({ writeTimeoutMs, driftPpm, marginMs }: WriteTerms): WriteTerms {
-  return { ...optional('writeTimeoutMs', writeTimeoutMs), ...optional('driftPpm', driftPpm), ...optional('marginMs', marginMs) };
 }
 
 /** Throws PROTOCOL unless the table has a version, covers each section exactly once, and lists all its owners. */
@@ -223,10 +221,10 @@ function joinRanges(uids: readonly SectionRange[], keys: readonly SectionRange[]
   return [...uids.slice(0, -1), { ...last, sectionCount: last.sectionCount + first.sectionCount }, ...rest];
 }
 
-function writeTermsFromWire(wire: common.RoutingTable): WriteTerms {
-  if (wire.writeTimeoutMs !== undefined) checkWriteTimeout(wire.writeTimeoutMs);
-  checkLeaseTerms({ ...DEFAULT_LEASE_TERMS, driftPpm: wire.driftPpm ?? 0, marginMs: wire.marginMs ?? 0 });
-  return pickWriteTerms(wire);
+function writeTermsFromWire({ writeTimeoutMs, driftPpm, marginMs }: common.RoutingTable): WriteTerms {
+  if (writeTimeoutMs !== undefined) checkWriteTimeout(writeTimeoutMs);
+  checkLeaseTerms({ ...DEFAULT_LEASE_TERMS, driftPpm: driftPpm ?? 0, marginMs: marginMs ?? 0 });
+  return { ...optional('writeTimeoutMs', writeTimeoutMs), ...optional('driftPpm', driftPpm), ...optional('marginMs', marginMs) };
 }
 
 /** A delta is immutable and sent to many callers, so it is converted only once. */
@@ -252,7 +250,7 @@ function convertDelta({ basedOn, version, allocs, goneAllocs, runs, stores, firs
     allocs: allocs.map(({ id, address, zone }) => ({ id, address, zone })),
     goneAllocIds: [...goneAllocs],
     runs: changesToWire(runs, { from: 0, to: firstKeySection ?? Number.POSITIVE_INFINITY }),
-    ...optional('keys', keys),
+    keys,
     hasStores: stores !== undefined,
     stores: (stores ?? []).map(({ id, name, address }) => ({ id, name, address })),
   };

@@ -228,6 +228,8 @@ export interface StatusNode {
   readonly level: Pick<LevelKeeper, 'notes' | 'risesInMs'>;
   /** Whether a peer has reported that this node was removed. */
   readonly isRemoved: boolean;
+  /** Whether this node is the leader and its arbiter is running. */
+  readonly isLeading?: boolean;
 }
 
 export interface StatusParts {
@@ -245,7 +247,7 @@ export interface StatusParts {
   readonly diskUse?: (() => DiskUse | undefined) | undefined;
   /** The admin port's part of the status. */
   readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
-  readonly placement?: Pick<PlacementPort, 'blockedBy'>;
+  readonly placement?: Pick<PlacementPort, 'blockedBy' | 'waitLeftMs'>;
   readonly routes?: Pick<RouteHistory, 'unownedSinceMs'>;
 }
 
@@ -344,15 +346,25 @@ function statusOf({ node, authority, advertise, peerAdvertise, diskUse }: Status
 }
 
 /** The conditions that need an operator's attention. Each is absent unless it applies. */
-function conditionsOf({ node: { state, raft }, placement, routes }: StatusParts) {
+function conditionsOf({ node: { state, isLeading = false }, placement, routes }: StatusParts) {
   // A follower records only some of the tables.
-  const sinceMs = raft.role === 'leader' ? routes?.unownedSinceMs : undefined;
+  const sinceMs = isLeading ? routes?.unownedSinceMs : undefined;
   return {
     ...optional('unassignedSinceUnixMs', sinceMs === undefined ? undefined : BigInt(Math.floor(sinceMs))),
+    ...optional('expiredCount', isLeading && placement !== undefined ? expiredCountOf(state, placement) : undefined),
     ...optional('pause', pauseOf(state)),
     ...optional('heldBackBy', placement?.blockedBy),
     ...(isRecovered(state) ? { isRecovered: true } : {}),
   };
+}
+
+/** Counts the sections whose owner is in the routing table but has an expired lease. `undefined` if there are none. */
+export function expiredCountOf(state: StoreState, placement: Pick<PlacementPort, 'waitLeftMs'>): number | undefined {
+  const expired = state.allocs.filter((alloc) => alloc.state !== 'gone' && placement.waitLeftMs(alloc.incarnation) === 0);
+  if (expired.length === 0) return undefined;
+  const owned = ownedCounts({ state });
+  const count = expired.reduce((sum, { incarnation }) => sum + (owned.get(incarnation) ?? 0), 0);
+  return count === 0 ? undefined : count;
 }
 
 /**

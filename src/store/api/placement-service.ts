@@ -24,8 +24,9 @@ import type { StoreNode } from '../node.js';
 import { mayHaveLostEntries } from '../snapshot/restart-state.js';
 import type { AuditInfo, Command } from '../state/command.js';
 import { refusalError, type Result } from '../state/result.js';
+import { refuseKeySlots } from '../state/state-machine.js';
 import type { Cluster, Section } from '../state/state.js';
-import { ownedCounts } from './admin-service.js';
+import { expiredCountOf, ownedCounts } from './admin-service.js';
 import { changesOf, type RouteHistory, stepsOf } from './route-history.js';
 
 const HISTORY_DEFAULT = 50;
@@ -99,6 +100,7 @@ class PlacementHandlers {
       heldBackBy: placement.blockedBy ?? '',
       writeTimeoutMs,
       unassignedCount: node.state.unownedCount,
+      expiredCount: expiredCountOf(node.state, placement),
       movingCount: sections.filter(({ next }) => next !== undefined).length,
       plan: placement.plan().map((move) => this.#moveToWire(move)),
       allocs: allocs.map(({ id, address, zone, state, incarnation }) => ({
@@ -169,11 +171,14 @@ class PlacementHandlers {
     return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
 
-  async rebalance({ isDryRun, reason }: wire.RebalanceRequest): Promise<wire.RebalanceResponse> {
+  async rebalance({ isDryRun, reason, listsKeys = false }: wire.RebalanceRequest): Promise<wire.RebalanceResponse> {
     const { node, placement } = this.#parts;
     node.requireLeading();
+    const firstKeySection = sectionCountOf(this.#cluster.geometry);
     const moves = await placement.rebalance({ isDryRun, reason: this.#auditInfo(reason).reason });
-    return { moves: moves.map((move) => this.#moveToWire(move)) };
+    // The seqctl of release 0.1.0 would wait for key sections in the list of uid sections.
+    const listed = moves.filter(({ firstSection }) => listsKeys || firstSection < firstKeySection);
+    return { moves: listed.map((move) => this.#moveToWire(move)) };
   }
 
   async pin({ firstSection, sectionCount, isOver, reason }: wire.PinSectionsRequest): Promise<wire.PinSectionsResponse> {
@@ -241,7 +246,7 @@ class PlacementHandlers {
   }
 
   /** The level is checked BEFORE proposing, because an older member halts at a command that it does not know. */
-  async enableKeys({ slotCount, bump, reason }: wire.EnableKeysRequest): Promise<wire.EnableKeysResponse> {
+  async enableKeys({ slotCount, bump, reason, isDryRun = false }: wire.EnableKeysRequest): Promise<wire.EnableKeysResponse> {
     const { node } = this.#parts;
     const keySlots = drawKeySlots(slotCount === 0 ? DEFAULT_KEY_SLOT_COUNT : slotCount, node.random);
     if (bump > KEY_BUMP_MAX) throw invalid(`a bump must be at most ${KEY_BUMP_MAX}, got ${bump}`);
@@ -250,8 +255,10 @@ class PlacementHandlers {
     node.level.requireLevel(KEYS_LEVEL, 'enabling keys');
     const served = servedKeySlotsOf(cluster);
     if (served !== undefined && bump === 0n && (slotCount === 0 || slotCount === served.slotCount)) return { isNew: false };
-    if (cluster.keySlots === undefined && bump === 0n && mayHaveLostEntries(node.state)) throw invalid(BUMP_NEEDED);
-    await this.#propose({ type: 'enableKeys', keySlots, bump, ...this.#auditInfo(reason) });
+    const refusal = refuseKeySlots(node.state);
+    if (refusal !== undefined) throw refusalError(refusal);
+    if (bump === 0n && mayHaveLostEntries(node.state)) throw invalid(BUMP_NEEDED);
+    if (!isDryRun) await this.#propose({ type: 'enableKeys', keySlots, bump, ...this.#auditInfo(reason) });
     return { isNew: true };
   }
 

@@ -183,7 +183,7 @@ export class Handshake {
     if (known === undefined || known === nodeUuid) return { type: 'accepted' };
     return denied(
       'wrongUuid',
-      `node ${nodeId} is known with data directory ${known}, the peer has ${nodeUuid}: a wiped or replaced directory is not the old node`,
+      `node ${nodeId} is known with data directory ${known}, the peer has ${nodeUuid}: a wiped or replaced directory is not the old node; it must rejoin with 'join: true', and 'seqctl member config NAME --out FILE' writes that config`,
     );
   }
 

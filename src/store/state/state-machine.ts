@@ -300,13 +300,8 @@ function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, en
 function applyEnableKeys(state: StoreState, command: CommandOf<'enableKeys'>, entryTerm: number): Result {
   const cluster = clusterOf(state);
   const { keySlots, bump } = command;
-  if (state.level < KEYS_LEVEL) return refuse('INVALID_ARGUMENT', `key slots need cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
-  const keySet = keySetOf(cluster.sets);
-  if (keySet !== undefined && keySet.clusterId !== cluster.clusterId)
-    return refuse('INVALID_ARGUMENT', `only the home set serves keys: enable them in ${keySet.name}, at ${keySet.seeds.join(',')}`);
-  if (cluster.keySlots?.isRetired) return refuse('INVALID_ARGUMENT', "this set has left its keys to another set: complete 'seqctl set add'");
-  if (cluster.keySlots !== undefined)
-    return refuse('INVALID_ARGUMENT', `the cluster already has ${showKeySlots(cluster.keySlots)}, and they never change`);
+  const refusal = refuseKeySlots(state);
+  if (refusal !== undefined) return refusal;
   const range = { firstSection: state.sections.length, sectionCount: keySectionCountOf(keySlots) };
   state.setCluster({ ...cluster, keySlots });
   // The bump counts as an epoch, because sections in epoch 0 are not stored.
@@ -314,6 +309,19 @@ function applyEnableKeys(state: StoreState, command: CommandOf<'enableKeys'>, en
   bumpVersion(state);
   recordAudit(state, { ...command, kind: 'enableKeys', term: entryTerm, sectionCount: range.sectionCount });
   return { type: 'done' };
+}
+
+/** Returns why the set cannot get key slots now, or `undefined` if it can. */
+export function refuseKeySlots(state: StoreState): Refusal | undefined {
+  const cluster = clusterOf(state);
+  if (state.level < KEYS_LEVEL) return refuse('INVALID_ARGUMENT', `key slots need cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
+  const keySet = keySetOf(cluster.sets);
+  if (keySet !== undefined && keySet.clusterId !== cluster.clusterId)
+    return refuse('INVALID_ARGUMENT', `only the home set serves keys: enable them in ${keySet.name}, at ${keySet.seeds.join(',')}`);
+  if (cluster.keySlots?.isRetired) return refuse('INVALID_ARGUMENT', "this set has left its keys to another set: complete 'seqctl set add'");
+  if (cluster.keySlots !== undefined)
+    return refuse('INVALID_ARGUMENT', `the cluster already has ${showKeySlots(cluster.keySlots)}, and they never change`);
+  return undefined;
 }
 
 /** The key sections remain, because a set never loses sections. The command is idempotent. */

@@ -53,7 +53,7 @@ export async function startCluster(folder: string, { writer, program }: { readon
   for (const [at, name] of names.entries()) {
     const file = join(out, `${name}.yaml`);
     const text = peers.reduce((rest, address, store) => rest.replaceAll(peerAddressOf(listen[store] ?? ''), address), readFileSync(file, 'utf8'));
-    writeFileSync(file, `${text}\nadminListen: ${admin[at]}\n${name === ALLOC ? `httpListen: ${http}\n` : ''}`);
+    writeFileSync(file, `${text.replace(/^adminListen:.*$/m, '')}\nadminListen: ${admin[at]}\n${name === ALLOC ? `httpListen: ${http}\n` : ''}`);
   }
   const [ca = '', cert = '', key = ''] = ['ca.crt', 'admin.crt', 'admin.key'].map((file) => readFileSync(join(out, 'tls', 'admin', file), 'utf8'));
   const tls = { ca, cert, key };

@@ -63,7 +63,7 @@ describe('a snapshot file', () => {
   it('of level 0 has the format that 0.1.0 reads, and later ones say their level', async () => {
     await writeSnapshot(file, usedCluster());
     const { header } = await readSnapshotFile(file);
-    expect([readFileSync(file).readUInt32BE(8), header.level]).to.deep.equal([2, 1]);
+    expect([readFileSync(file).readUInt32BE(8), header.level]).to.deep.equal([2, 2]);
     await writeSnapshot(file, usedCluster(), { level: 0 });
     expect([readFileSync(file).readUInt32BE(8), (await readSnapshotFile(file)).header.level]).to.deep.equal([1, undefined]);
     await writeSnapshot(file, usedCluster(), { level: 7 });

@@ -191,7 +191,14 @@ export interface StoreStatus {
     | boolean
     | undefined;
   /** How many of the sections count keys. Absent: the set has no key slots. */
-  keySectionCount?: number | undefined;
+  keySectionCount?:
+    | number
+    | undefined;
+  /**
+   * Leader only: the number of sections that nobody serves although the routing table names an owner, because that
+   * owner's lease has expired. They are not part of unassigned_count. Absent: none.
+   */
+  expiredCount?: number | undefined;
 }
 
 /** An operator's pause of the arbiter. */
@@ -1068,6 +1075,7 @@ function createBaseStoreStatus(): StoreStatus {
     heldBackBy: undefined,
     isRecovered: undefined,
     keySectionCount: undefined,
+    expiredCount: undefined,
   };
 }
 
@@ -1192,6 +1200,9 @@ export const StoreStatus: MessageFns<StoreStatus> = {
     }
     if (message.keySectionCount !== undefined) {
       writer.uint32(248).uint32(message.keySectionCount);
+    }
+    if (message.expiredCount !== undefined) {
+      writer.uint32(256).uint32(message.expiredCount);
     }
     return writer;
   },
@@ -1455,6 +1466,14 @@ export const StoreStatus: MessageFns<StoreStatus> = {
             }
 
             message.keySectionCount = reader.uint32();
+            continue;
+          }
+          case 32: {
+            if (tag !== 256) {
+              break;
+            }
+
+            message.expiredCount = reader.uint32();
             continue;
           }
         }

@@ -38,7 +38,7 @@ export interface GetArbiterResponse {
     | undefined;
   /** A human-readable reason why moves are blocked: the mass-failure guard or a pause. Empty: not blocked. */
   heldBackBy: string;
-  /** The number of sections that no AllocSvr serves. */
+  /** The number of sections without an owner in the routing table. */
   unassignedCount: number;
   /** The number of sections in planned moves. */
   movingCount: number;
@@ -47,7 +47,14 @@ export interface GetArbiterResponse {
   /** All AllocSvrs, sorted by id. */
   allocs: AllocView[];
   /** The committed write timeout. Absent: 10,000. */
-  writeTimeoutMs?: number | undefined;
+  writeTimeoutMs?:
+    | number
+    | undefined;
+  /**
+   * The number of sections that nobody serves although the routing table names an owner, because that
+   * owner's lease has expired. They are not part of unassigned_count. Absent: none.
+   */
+  expiredCount?: number | undefined;
 }
 
 export interface AllocView {
@@ -210,6 +217,8 @@ export interface RebalanceRequest {
   isDryRun: boolean;
   /** The requester and the reason, for the audit trail. */
   reason: string;
+  /** If true, the response also lists the moves of key sections. They move in either case. */
+  listsKeys?: boolean | undefined;
 }
 
 export interface RebalanceResponse {
@@ -328,6 +337,8 @@ export interface EnableKeysRequest {
   bump: bigint;
   /** The requester and the reason, for the audit trail. */
   reason: string;
+  /** If true, the request is checked but nothing changes. */
+  isDryRun?: boolean | undefined;
 }
 
 export interface EnableKeysResponse {
@@ -399,6 +410,7 @@ function createBaseGetArbiterResponse(): GetArbiterResponse {
     plan: [],
     allocs: [],
     writeTimeoutMs: undefined,
+    expiredCount: undefined,
   };
 }
 
@@ -433,6 +445,9 @@ export const GetArbiterResponse: MessageFns<GetArbiterResponse> = {
     }
     if (message.writeTimeoutMs !== undefined) {
       writer.uint32(72).uint32(message.writeTimeoutMs);
+    }
+    if (message.expiredCount !== undefined) {
+      writer.uint32(80).uint32(message.expiredCount);
     }
     return writer;
   },
@@ -520,6 +535,14 @@ export const GetArbiterResponse: MessageFns<GetArbiterResponse> = {
             }
 
             message.writeTimeoutMs = reader.uint32();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.expiredCount = reader.uint32();
             continue;
           }
         }
@@ -1651,7 +1674,7 @@ export const MoveSectionsResponse: MessageFns<MoveSectionsResponse> = {
 };
 
 function createBaseRebalanceRequest(): RebalanceRequest {
-  return { isDryRun: false, reason: "" };
+  return { isDryRun: false, reason: "", listsKeys: undefined };
 }
 
 export const RebalanceRequest: MessageFns<RebalanceRequest> = {
@@ -1661,6 +1684,9 @@ export const RebalanceRequest: MessageFns<RebalanceRequest> = {
     }
     if (message.reason !== "") {
       writer.uint32(18).string(message.reason);
+    }
+    if (message.listsKeys !== undefined) {
+      writer.uint32(24).bool(message.listsKeys);
     }
     return writer;
   },
@@ -1692,6 +1718,14 @@ export const RebalanceRequest: MessageFns<RebalanceRequest> = {
             }
 
             message.reason = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.listsKeys = reader.bool();
             continue;
           }
         }
@@ -2568,7 +2602,7 @@ export const KeySections: MessageFns<KeySections> = {
 };
 
 function createBaseEnableKeysRequest(): EnableKeysRequest {
-  return { slotCount: 0, bump: 0n, reason: "" };
+  return { slotCount: 0, bump: 0n, reason: "", isDryRun: undefined };
 }
 
 export const EnableKeysRequest: MessageFns<EnableKeysRequest> = {
@@ -2584,6 +2618,9 @@ export const EnableKeysRequest: MessageFns<EnableKeysRequest> = {
     }
     if (message.reason !== "") {
       writer.uint32(26).string(message.reason);
+    }
+    if (message.isDryRun !== undefined) {
+      writer.uint32(32).bool(message.isDryRun);
     }
     return writer;
   },
@@ -2623,6 +2660,14 @@ export const EnableKeysRequest: MessageFns<EnableKeysRequest> = {
             }
 
             message.reason = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isDryRun = reader.bool();
             continue;
           }
         }
