@@ -126,4 +126,11 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     to: '!index.isMoving(owned)',
     test: ['arbiter/balancer.test.ts', 'leaves pinned sections with whoever has them, and makes up for them with others'],
   }),
+  mutant('slots-on-one-node', {
+    rule: 'key sections are spread in their own right',
+    file: 'arbiter/planner-input.ts',
+    from: 'firstKeySection === undefined',
+    to: 'true',
+    test: ['arbiter/key-sections.test.ts', 'are spread in their own right'],
+  }),
 ];

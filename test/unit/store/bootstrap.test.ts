@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
+import { makeKeySlots } from '../../../src/model/keys.js';
 import { EMPTY_CONF_STATE } from '../../../src/raft/types.js';
 import { Bootstrapper, type BootstrapperOptions } from '../../../src/store/bootstrap.js';
 import type { StoreEvent } from '../../../src/store/events.js';
@@ -52,6 +53,22 @@ describe('bootstrapper', () => {
     bootstrapper({ knownLevelOf: (id) => (id === 3 ? 0 : 1) }).reconcile();
     await Promise.resolve();
     expect(store.state.level).to.equal(0);
+  });
+
+  it('commits key slots and the write timeout only in a new cluster whose members all know them', () => {
+    heard.add(2).add(3);
+    const added = { keySlots: makeKeySlots(64, Buffer.alloc(16, 1)), writeTimeoutMs: 1_000 };
+    const bootstrap = { geometry: GEOMETRY, lease: INIT.lease, raiseBy: INIT.raiseBy, ...added };
+    bootstrapper({ bootstrap, knownLevelOf: (id) => (id === 3 ? 0 : 2) }).reconcile();
+    store.state.setLevel(2);
+    const upgraded = bootstrapper({ bootstrap, keySlotsInFile: 64, knownLevelOf: () => 2 });
+    upgraded.reconcile();
+    upgraded.check();
+    expect(store.state.cluster).not.to.have.any.keys('keySlots', 'writeTimeoutMs');
+    expect(told.map((event) => event.type === 'settingIgnored' && event.setting)).to.deep.equal(['writeTimeout', 'keySlots']);
+    store = new TestReplica();
+    bootstrapper({ bootstrap, knownLevelOf: () => 2 }).reconcile();
+    expect(store.state.table()).to.deep.include(added);
   });
 
   it('founds nothing while a member was never heard: a wiped directory and one that never ran are no cluster', async () => {

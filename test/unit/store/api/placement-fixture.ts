@@ -1,4 +1,5 @@
 import { SeqError } from '../../../../src/base/errors.js';
+import { systemRandom } from '../../../../src/base/random.js';
 import type { AllocId } from '../../../../src/model/ids.js';
 import type { Applied } from '../../../../src/raft/driver/driver.js';
 import type { PlacementPort, PlannedMove, RequestOptions } from '../../../../src/store/arbiter-port.js';
@@ -15,6 +16,12 @@ const NOT_LEADER = new SeqError('NOT_LEADER', 's1 does not lead, s2 does', { red
 export class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'confirmLeadership' | 'propose'> {
   readonly store = TestReplica.with(A, B);
   readonly raft = { term: 1 };
+  readonly random = systemRandom;
+  readonly level = {
+    requireLevel: (level: number, what: string): void => {
+      if (this.state.level < level) throw new SeqError('INVALID_ARGUMENT', `${what} needs level ${level}`);
+    },
+  };
   isLeading = true;
   /** Another one leads, and this one has not heard of it. */
   isDeposed = false;

@@ -338,4 +338,54 @@ describe('PlacementService', () => {
       expect(node.state.cluster?.sets.version).to.equal(0);
     });
   });
+
+  it('counts the sections of a superseded owner as unassigned, as the table does', async () => {
+    node.store.assign(A, 0, 70);
+    node.store.register(run('a1', 2));
+    expect((await channel.call(Placement.getArbiter, {}, CALL)).unassignedCount).to.equal(70);
+  });
+
+  describe('keys', () => {
+    const enable = (change: object = {}) => channel.call(Placement.enableKeys, { slotCount: 64, bump: 0n, reason: 'why', ...change }, CALL);
+
+    it('are enabled once, with a random secret, and a repeat changes nothing', async () => {
+      const replies = [await enable({ isDryRun: true }), await enable(), await enable(), await enable({ slotCount: 0 })];
+      expect(replies.map(({ isNew }) => isNew)).to.deep.equal([true, true, false, false]);
+      expect(new Set(node.state.cluster?.keySlots?.secret).size).to.be.above(4);
+      for (const change of [{ slotCount: 65 }, { bump: 1n }]) expect((await refusal(enable(change))).message).to.include('never change');
+    });
+
+    it('put nothing into the log below their cluster level', async () => {
+      node.state.setLevel(1);
+      const { hash } = node.store.replica;
+      await refusal(enable());
+      await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '' }, CALL));
+      await channel.call(Placement.retireKeys, { reason: '' }, CALL);
+      expect(node.store.replica.hash).to.equal(hash);
+    });
+
+    it('refuse values that no replica could read', async () => {
+      for (const change of [{ slotCount: 2 ** 32 - 1 }, { bump: 2n ** 63n }])
+        expect((await refusal(enable(change))).code).to.equal('INVALID_ARGUMENT');
+      expect((await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 0, reason: '' }, CALL))).message).to.include('100ms to 1h');
+    });
+
+    it('demand a bump after a restore', async () => {
+      node.state.setLineage([WEST.clusterId]);
+      expect((await refusal(enable())).message).to.include('--bump N');
+      await enable({ bump: 500n });
+      expect(node.store.section(70).base).to.equal(500n);
+    });
+
+    it('stay out of the lists that an older seqctl reads', async () => {
+      await enable();
+      const { sections, keys } = await channel.call(Placement.listSections, { allocId: '' }, CALL);
+      expect(
+        [sections, keys!.sections].map((list) => list.map(({ firstSection, sectionCount }) => `${firstSection}+${sectionCount}`).join()),
+      ).to.deep.equal(['0+70', '70+4']);
+      placement.moves = [69, 70].map((first) => ({ firstSection: toSectionId(first), sectionCount: 1, toAllocId: B.allocId, reason: '' }));
+      expect((await channel.call(Placement.rebalance, { isDryRun: true, reason: '' }, CALL)).moves).to.have.length(1);
+      expect((await channel.call(Placement.rebalance, { isDryRun: true, reason: '', listsKeys: true }, CALL)).moves).to.have.length(2);
+    });
+  });
 });
