@@ -4,7 +4,7 @@ import { parseCount, parseSeq, parseUid, type Uid } from '../model/ids.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
 import { RANGE_COUNT_MAX } from '../rpc/limits.js';
-import { busyError, closedError } from './errors.js';
+import { asOneSentence, busyError, closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
 import { FastPath } from './fast-path.js';
 import { type CallMethod, ClientStats, type SeqClientMetrics } from './metrics.js';
@@ -69,6 +69,7 @@ export class SeqClient {
   readonly #config: ClientConfig;
   readonly #events = new Emitter<SeqClientEvents>();
   readonly #sets: SetConnections;
+  readonly #warning: StartupWarning;
   readonly #stats = new ClientStats();
   readonly #scopes = new Set<CallScope>();
   /** `undefined` if every call of this client is STRICT. */
@@ -81,10 +82,16 @@ export class SeqClient {
 
   private constructor(config: ClientConfig) {
     this.#config = config;
+    this.#warning = new StartupWarning(config.clock, config.onWarning);
     const events = {
-      onTable: ({ version }: RoutingTable, previous: Version) => this.#events.emit('route', { version, previous }),
-      onEndpoint: (address: string, error: SeqError | undefined) =>
-        this.#events.emit('endpoint', { address, state: error === undefined ? 'answering' : 'failing', error }),
+      onTable: ({ version }: RoutingTable, previous: Version) => {
+        this.#warning.cancel();
+        this.#events.emit('route', { version, previous });
+      },
+      onEndpoint: (address: string, error: SeqError | undefined) => {
+        if (error !== undefined) this.#warning.onFailure(error);
+        this.#events.emit('endpoint', { address, state: error === undefined ? 'answering' : 'failing', error });
+      },
     };
     this.#sets = new SetConnections(config, events, { stats: this.#stats, orderChecker: this.#createOrderChecker(config.auditedUids) });
     const fast = this.#createFastPath();
@@ -102,7 +109,7 @@ export class SeqClient {
       await client.#scoped(undefined, (scope) => retry(deps, scope, () => ensureTable(deps, scope)));
     } catch (error) {
       await client.close();
-      throw error;
+      throw client.#forCaller(error);
     }
     return client;
   }
@@ -230,6 +237,7 @@ export class SeqClient {
     this.#isClosed = true;
     this.#events.emit('closed', { callsCutCount: this.#inFlightCount });
     for (const scope of this.#scopes) scope.stop(closedError());
+    this.#warning.cancel();
     this.#sets.close();
     return Promise.resolve();
   }
@@ -377,8 +385,13 @@ export class SeqClient {
       return value;
     } catch (error) {
       if (error instanceof SeqError) counts.failed(error.code, clock.nowMs() - startedMs);
-      throw error;
+      throw this.#forCaller(error);
     }
+  }
+
+  #forCaller(error: unknown): unknown {
+    const isUnreachable = SeqError.is(error) && (error.code === 'TIMEOUT' || error.code === 'UNAVAILABLE');
+    return isUnreachable && this.#sets.home.cache.table === undefined ? asOneSentence(error) : error;
   }
 
   async #scoped<Value>(options: CallOptions | undefined, run: (scope: CallScope, strict: boolean) => Promise<Value>, spentMs = 0): Promise<Value> {

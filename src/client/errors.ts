@@ -1,8 +1,12 @@
+import { inspect } from 'node:util';
+import type { Clock } from '../base/clock.js';
 import { optional, SeqError } from '../base/errors.js';
 import { isDialable } from '../model/address.js';
 
 /** The retry delay suggested to a caller when too many calls are in flight. */
 const BUSY_RETRY_AFTER_MS = 100;
+/** How long the endpoints may fail at the start without a warning. Another endpoint usually responds within it. */
+const WARN_AFTER_MS = 500;
 
 /** Translates an error from a server or the network into what it means for the client. */
 export function asRemote(error: SeqError): SeqError {
@@ -41,4 +45,42 @@ export function busyError(message: string): SeqError {
 
 export function closedError(): SeqError {
   return new SeqError('CLOSED', 'the client was closed');
+}
+
+/**
+ * Returns a copy that prints as its message, for a client that has never reached the cluster. The stack traces of such
+ * an error and its causes show only library code. All properties remain readable.
+ */
+export function asOneSentence(error: SeqError): SeqError {
+  const brief = error.with({});
+  const sentence = `${error.name}: ${error.message}`;
+  for (const [name, value] of Object.entries(brief)) if (value === undefined) Object.defineProperty(brief, name, { enumerable: false });
+  brief.stack = sentence;
+  // Node ignores inspect.custom for an uncaught error, but it does not expand a getter.
+  return Object.defineProperties(brief, { cause: { get: () => error.cause }, [inspect.custom]: { value: () => `${sentence} (${error.code})` } });
+}
+
+/** Warns once if a new client cannot reach the cluster, because its calls stay silent until their timeout. */
+export class StartupWarning {
+  readonly #clock: Clock;
+  #warn: ((message: string) => void) | undefined;
+  #cancelTimer: (() => void) | undefined;
+
+  constructor(clock: Clock, warn: ((message: string) => void) | undefined) {
+    this.#clock = clock;
+    this.#warn = warn;
+  }
+
+  onFailure({ message }: SeqError): void {
+    const warn = this.#warn;
+    if (warn === undefined) return;
+    this.#warn = undefined;
+    this.#cancelTimer = this.#clock.after(WARN_AFTER_MS, () => warn(`cannot reach seqsvr yet, calls keep trying until their timeout: ${message}`));
+  }
+
+  /** Called when the client has a routing table or is closed. */
+  cancel(): void {
+    this.#warn = undefined;
+    this.#cancelTimer?.();
+  }
 }

@@ -48,6 +48,11 @@ export interface SeqClientOptions {
    * 65536]. Each takes about 300 bytes, and 0 disables the check. Default 256.
    */
   readonly auditedUids?: number;
+  /**
+   * Called at most once, if the endpoints fail for half a second before the client has ever reached the cluster. Calls
+   * keep trying meanwhile. Default: process.emitWarning(), or nothing if `wire` is set.
+   */
+  readonly onWarning?: (message: string) => void;
   /** For tests. Default: the system clock. */
   readonly clock?: Clock;
   /** For tests. Default: Math.random. */
@@ -82,6 +87,7 @@ export interface ClientConfig {
   readonly retry: Required<RetryOptions>;
   readonly strict: boolean;
   readonly auditedUids: number;
+  readonly onWarning: ((message: string) => void) | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly wire: Transport;
@@ -109,6 +115,7 @@ const CLIENT_KEYS: ReadonlySet<string> = new Set([
   'auditedUids',
   'tls',
   'token',
+  'onWarning',
   'clock',
   'random',
   'wire',
@@ -127,6 +134,7 @@ export function parseClientOptions(options: SeqClientOptions): ClientConfig {
     retry: parseRetry(options.retry ?? {}),
     strict: parseBoolean(options.strict ?? false, 'strict'),
     auditedUids: parseInteger(options.auditedUids ?? AUDITED_UIDS_DEFAULT, { what: 'auditedUids', min: 0, max: AUDITED_UIDS_MAX }),
+    onWarning: parseOnWarning(options),
     clock: options.clock ?? systemClock,
     random: options.random ?? systemRandom,
     ...(options.wire === undefined ? parseTransport(options) : { wire: options.wire, identity: undefined }),
@@ -162,6 +170,12 @@ export function parseUids(values: readonly unknown[]): Uid[] {
   if (!Array.isArray(values)) throw invalid(`uids must be an array, got ${show(values)}`);
   if (values.length > NEXT_MANY_UIDS_MAX) throw invalid(`nextMany takes at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
   return values.map(parseUid);
+}
+
+function parseOnWarning({ onWarning, wire }: SeqClientOptions): ClientConfig['onWarning'] {
+  if (onWarning === undefined) return wire === undefined ? (message) => process.emitWarning(message, 'SeqsvrWarning') : undefined;
+  if (typeof onWarning !== 'function') throw invalid(`onWarning must be a function, got ${show(onWarning)}`);
+  return onWarning;
 }
 
 function parseCluster(cluster: unknown): string | undefined {

@@ -42,6 +42,9 @@ const CODE_OF: Readonly<Partial<Record<status, ErrorCode>>> = {
  */
 const DETAILS_MAX = 1_000;
 
+/** Node reports only "Protocol error" if the first bytes from a server are not HTTP/2. */
+const NOT_GRPC = 'Protocol error: this port speaks HTTP/1 or another protocol, not gRPC; use the gRPC port of a node, not its HTTP or admin port';
+
 export interface WireError {
   readonly code: status;
   readonly details: string;
@@ -85,9 +88,9 @@ export function errorFromWire(error: ServiceError, endpoint: string): SeqError {
   return new SeqError(code, `${endpoint}: ${what}`, { cause: error, endpoint, definite: false });
 }
 
-/** Strips the boilerplate that grpc-js puts around a connection error. */
+/** Strips the boilerplate that grpc-js puts around a connection error, and explains a failed HTTP/2 handshake. */
 function plainDetails(details: string): string {
-  return details.replace(/^No connection established\. Last error: (?:Error: )?/, '').replace(/\.? *Resolution note: *$/, '');
+  return details.replace(/^No connection established\. Last error: (?:Error: )?/, '').replace(/\.? *Resolution note: *$/, '').replace(/^Protocol error \([^)]*\)$/, NOT_GRPC);
 }
 
 /** grpc-js reports a failed write as INTERNAL. It maps only ECONNRESET and ETIMEDOUT to UNAVAILABLE. */

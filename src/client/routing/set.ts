@@ -169,7 +169,8 @@ export class SetConnection {
     this.#events = options.events;
     this.cache = new RoutingCache(options.cluster);
     this.health = new NodeHealth((address, error) => options.events.onEndpoint(address, error));
-    this.#pool = new ChannelPool({ clock, wire, targetAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }) });
+    // Every pending call has a timer, which keeps the process alive. Idle connections must not.
+    this.#pool = new ChannelPool({ clock, wire, isUnref: true, targetAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }) });
     const events = {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
       onSets: (sets: SetMap) => options.events.onSets(sets),

@@ -10,13 +10,15 @@ export class ChannelPool {
   readonly #clock: Clock;
   readonly #transport: Transport;
   readonly #targetAt: ((address: string) => CallTarget) | undefined;
+  readonly #isUnref: boolean;
   readonly #channels = new Map<string, Channel>();
   readonly #branches: ChannelPool[] = [];
   #cluster: string | undefined;
   #isClosed = false;
 
-  /** `targetAt` returns the cluster and node currently expected at an address. */
-  constructor(options: { readonly clock: Clock; readonly wire?: Transport | undefined; readonly targetAt?: (address: string) => CallTarget }) {
+  /** `targetAt` returns the cluster and node currently expected at an address. See DialOptions for `isUnref`. */
+  constructor(options: { readonly clock: Clock; readonly wire?: Transport | undefined; readonly targetAt?: (address: string) => CallTarget; readonly isUnref?: boolean }) {
+    this.#isUnref = options.isUnref ?? false;
     this.#clock = options.clock;
     this.#transport = options.wire ?? grpcTransport;
     this.#targetAt = options.targetAt;
@@ -40,7 +42,7 @@ export class ChannelPool {
     let channel = this.#channels.get(address);
     if (channel === undefined) {
       const target = (): CallTarget => this.#targetAt?.(address) ?? { cluster: this.#cluster };
-      channel = this.#transport.channel({ address, clock: this.#clock, target });
+      channel = this.#transport.channel({ address, clock: this.#clock, target, isUnref: this.#isUnref });
       this.#channels.set(address, channel);
     }
     return channel;

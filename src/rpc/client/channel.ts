@@ -103,6 +103,8 @@ export interface DialOptions {
   readonly isCounted?: boolean | undefined;
   /** Returns the intended cluster and node. Evaluated for each call, because a caller learns them over time. */
   readonly target?: (() => CallTarget) | undefined;
+  /** If true, open calls and streams do not keep the process alive. The caller's own timers must do that. */
+  readonly isUnref?: boolean | undefined;
 }
 
 /** A channel over one gRPC connection, which is replaced when it is stuck. */
@@ -111,6 +113,7 @@ export class GrpcChannel implements Channel {
   readonly #clock: Clock;
   readonly #security: DialSecurity | undefined;
   readonly #isCounted: boolean;
+  readonly #isUnref: boolean;
   readonly #target: (() => CallTarget) | undefined;
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
@@ -128,6 +131,7 @@ export class GrpcChannel implements Channel {
     this.#clock = options.clock;
     this.#security = options.security;
     this.#isCounted = options.isCounted ?? false;
+    this.#isUnref = options.isUnref ?? false;
     this.#target = options.target;
     this.#requestId = options.request;
     this.#connection = this.#dial();
@@ -235,7 +239,7 @@ export class GrpcChannel implements Channel {
 
   #dial(): Connection {
     const connectTimeoutMs = this.#silence.timeoutMs(CONNECT_TIMEOUT_MS);
-    return new Connection({ address: this.address, clock: this.#clock, context: this.#security?.identity.context, connectTimeoutMs });
+    return new Connection({ address: this.address, clock: this.#clock, context: this.#security?.identity.context, connectTimeoutMs, isUnref: this.#isUnref });
   }
 
   #metadata(caller?: Span): Metadata {
@@ -283,6 +287,7 @@ export class Connection {
     readonly clock: Clock;
     readonly context?: SecureContext | undefined;
     readonly connectTimeoutMs?: number;
+    readonly isUnref?: boolean;
   }) {
     const { address, context } = options;
     this.#clock = options.clock;
@@ -290,7 +295,9 @@ export class Connection {
     this.context = context;
     const host = splitAddress(address).host.replace(/^\[(.*)\]$/, '$1');
     const named = context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
-    this.client = new Client(targetOf(address, host), closingSilentSockets(credentialsOf(host, context)), { ...CHANNEL_OPTIONS, ...named });
+    const dialing = closingSilentSockets(credentialsOf(host, context));
+    if (options.isUnref === true) unrefSockets(dialing);
+    this.client = new Client(targetOf(address, host), dialing, { ...CHANNEL_OPTIONS, ...named });
     this.#watch();
   }
 
@@ -354,4 +361,24 @@ function credentialsOf(host: string, context: SecureContext | undefined): Channe
   if (context === undefined) return credentials.createInsecure();
   // Verify the certificate against the dialed host, not the server name in the handshake.
   return credentials.createFromSecureContext(context, { checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate) });
+}
+
+/**
+ * Stops the sockets of a channel from keeping the process alive. grpc-js references a socket while any stream is open,
+ * even an idle one, and has no option to prevent that. Has no effect if grpc-js connects differently.
+ */
+function unrefSockets(dialing: ChannelCredentials): void {
+  const make = (dialing as Partial<ChannelCredentials>)._createSecureConnector;
+  if (typeof make !== 'function') return;
+  dialing._createSecureConnector = (...args) => {
+    const connector = make.apply(dialing, args);
+    const connect = connector.connect.bind(connector);
+    connector.connect = async (tcp) => {
+      const connected = await connect(tcp);
+      const socket = connected.socket.unref();
+      socket.ref = () => socket;
+      return connected;
+    };
+    return connector;
+  };
 }

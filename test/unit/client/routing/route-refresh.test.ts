@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { RouteRefresh } from '../../../../src/client/routing/route-refresh.js';
 import type { CallOptions } from '../../../../src/rpc/client/channel.js';
@@ -51,6 +52,16 @@ describe('client/route-refresh', () => {
     await expectIdle(() => fixture.route.refresh(), fixture.clock);
   });
 
+  it('waits for a slow seed although another has already failed', async () => {
+    for (let seed = 0; seed < 4; seed++) {
+      const fixture = new Fixture(['a:1', 'b:1'], { seed, dead: ['a:1'], delayMs: 300 });
+      const refreshed = fixture.route.refresh();
+      await fixture.clock.elapse(300);
+      expect(await refreshed).to.equal(undefined);
+      await expectIdle(fixture.clock);
+    }
+  });
+
   it('says what went wrong when nobody answers, and that nothing was handed out', async () => {
     const fixture = new Fixture(['a:1', 'b:1'], { dead: ['a:1', 'b:1'] });
     expect(await fixture.route.refresh()).to.include({ code: 'UNAVAILABLE', definite: true });
@@ -90,6 +101,8 @@ describe('client/route-refresh', () => {
 });
 
 interface Behaviour {
+  /** How long a healthy node takes to respond. */
+  readonly delayMs?: number;
   readonly seed?: number;
   readonly dead?: readonly string[];
   readonly hanging?: readonly string[];
@@ -121,6 +134,7 @@ class Fixture {
     this.asked.push(address);
     if (this.#how.dead?.includes(address)) throw new SeqError('UNAVAILABLE', 'refused');
     if (this.#how.foreign?.includes(address)) throw new SeqError('PROTOCOL', 'unimplemented');
+    if (this.#how.delayMs !== undefined) await sleep(this.clock, this.#how.delayMs);
     if (!this.#how.hanging?.includes(address)) return;
     await new Promise<void>((_, reject) => {
       const cancel = this.clock.after(timeoutMs, () => reject(new SeqError('TIMEOUT', 'no answer')));

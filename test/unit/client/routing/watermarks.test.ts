@@ -52,6 +52,13 @@ describe('HighWatermarks', () => {
     expect([check(1, 3), check(1, 3), check(1, 2), check(2, 1), check(1, 4), check(1, 3)]).to.deep.equal([true, true, false, true, true, false]);
   });
 
+  it('remembers the epochs of low sections after the first answer for a higher one', () => {
+    const watermarks = new HighWatermarks();
+    watermarks.recordEpoch(1 as SectionId, 3);
+    watermarks.recordEpoch(40_000 as SectionId, 1);
+    expect(watermarks.recordEpoch(1 as SectionId, 2)).to.equal(false);
+  });
+
   it('begins epochs anew with a higher generation, and never goes back to a lower one', () => {
     const watermarks = new HighWatermarks();
     watermarks.recordVersion({ generation: 5, value: 9 });
