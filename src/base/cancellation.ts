@@ -1,3 +1,5 @@
+import { setMaxListeners } from 'node:events';
+
 /** The subset of AbortSignal that this program uses. Both AbortSignal and Canceller implement it. */
 export interface CancelSignal {
   readonly aborted: boolean;
@@ -48,4 +50,16 @@ export class Canceller implements CancelSignal {
   removeEventListener(_type: 'abort', listener: () => void): void {
     this.#listeners?.delete(listener);
   }
+}
+
+/** Calls `listener` when one of the signals is aborted from now on. Returns a function that detaches it from all. */
+export function onAbort(signals: readonly (CancelSignal | undefined)[], listener: () => void): () => void {
+  for (const signal of signals) {
+    // Many calls may share one signal, so disable Node's listener leak warning.
+    if (signal instanceof AbortSignal) setMaxListeners(0, signal);
+    signal?.addEventListener('abort', listener);
+  }
+  return () => {
+    for (const signal of signals) signal?.removeEventListener('abort', listener);
+  };
 }

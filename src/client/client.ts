@@ -1,13 +1,16 @@
+import { Canceller } from '../base/cancellation.js';
 import { SeqError } from '../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
-import { parseCount, parseSeq, parseUid, type Uid } from '../model/ids.js';
+import { parseCount, parseSeq, parseUid } from '../model/ids.js';
+import { parseKey } from '../model/keys.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
 import { RANGE_COUNT_MAX } from '../rpc/limits.js';
+import { type Counter, type CounterHost, CounterHandle, targetOf, Writer } from './counter.js';
 import { asOneSentence, busyError, closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { FastPath } from './fast-path.js';
-import { type CallMethod, ClientStats, type SeqClientMetrics } from './metrics.js';
+import { type FastCalls, FastPath } from './fast-path.js';
+import { type CallMethod, ClientStats, methodOf, type SeqClientMetrics } from './metrics.js';
 import { callMany, pushTo } from './next-many.js';
 import {
   type CallOptions,
@@ -16,29 +19,52 @@ import {
   type ClientTls,
   parseCallOptions,
   parseClientOptions,
+  parseKeys,
   parseUids,
+  type SeqLike,
   replaceTls,
   type SeqClientOptions,
   takeFloor,
   type UidCallOptions,
 } from './options.js';
 import { OrderChecker } from './order-checker.js';
+import { Reader, type Watch as WatchOf, type WatchOptions as WatchOptionsOf } from './reader.js';
 import { callOwner, CallScope, ensureTable, retry } from './retry.js';
 import { type SetConnection, SetConnections } from './routing/set.js';
+import type { Target } from './routing/table.js';
 import { CallTrace } from './tracing.js';
 import type { CurrentSeq, SeqRange } from './transport/attempt.js';
+import { type Operation, repeatOf } from './transport/operations.js';
+import { Subscriptions } from './transport/watch.js';
 
 export type { Clock } from '../base/clock.js';
 export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
-export type { CurrentSeq, SeqRange } from './transport/attempt.js';
+export type { Counter, Reservation, SettleOutcome, StoreRecord } from './counter.js';
+export type { StableRange } from './reader.js';
+export type { CurrentSeq, SeqRange, Stability } from './transport/attempt.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
 export type { CallMethod, SeqClientMetrics } from './metrics.js';
-export type { CallOptions, ClientTls, RetryOptions, SeqClientOptions, UidCallOptions } from './options.js';
+export type {
+  CallOptions,
+  ClientTls,
+  FollowOptions,
+  ReserveOptions,
+  RetryOptions,
+  SeqClientOptions,
+  SeqLike,
+  SettleOptions,
+  StableOptions,
+  UidCallOptions,
+} from './options.js';
 
-/** A user key: bigint, safe integer or decimal string, in [0, 2^64). */
+/** Follows many counters at once; see SeqClient.watch(). */
+export type Watch = WatchOf<Counter>;
+export type WatchOptions = WatchOptionsOf<Counter>;
+
+/** A user number: bigint, safe integer or decimal string, in [0, 2^64). */
 export type UidLike = bigint | number | string;
 
 /** A snapshot of the client's state. */
@@ -73,9 +99,12 @@ export class SeqClient {
   readonly #stats = new ClientStats();
   readonly #scopes = new Set<CallScope>();
   /** `undefined` if every call of this client is STRICT. */
-  readonly #fastPath: Pick<FastPath, 'next' | 'nextMany'> | undefined;
+  readonly #fastPath: FastCalls | undefined;
   /** `undefined` if tracing is disabled. */
   readonly #trace = CallTrace.find();
+  readonly #closing = new Canceller();
+  readonly #subscriptions: Subscriptions;
+  readonly #counterHost: CounterHost;
   /** Calls in flight on the fast path. */
   #fastCount = 0;
   #isClosed = false;
@@ -86,6 +115,7 @@ export class SeqClient {
     const events = {
       onTable: ({ version }: RoutingTable, previous: Version) => {
         this.#warning.cancel();
+        this.#subscriptions.onTable();
         this.#events.emit('route', { version, previous });
       },
       onEndpoint: (address: string, error: SeqError | undefined) => {
@@ -96,6 +126,8 @@ export class SeqClient {
     this.#sets = new SetConnections(config, events, { stats: this.#stats, orderChecker: this.#createOrderChecker(config.auditedUids) });
     const fast = this.#createFastPath();
     if (!config.strict) this.#fastPath = this.#trace === undefined ? fast : this.#trace.untraced(fast);
+    this.#subscriptions = new Subscriptions(this.#sets, config);
+    this.#counterHost = this.#createCounterHost();
   }
 
   /**
@@ -119,6 +151,20 @@ export class SeqClient {
     return new SeqClient(parseClientOptions(options));
   }
 
+  /** Returns the counter of a uid, without a call. Throws INVALID_ARGUMENT if the uid is not a uint64. */
+  uid(uid: UidLike): Counter {
+    return new CounterHandle(this.#counterHost, parseUid(uid));
+  }
+
+  /**
+   * Returns the counter of a key, without a call. A key is any text of 1 to 512 bytes of UTF-8 and is compared byte by
+   * byte; `key('42')` and `uid(42)` are different counters. Keys may share a counter, which causes gaps but never
+   * duplicates. Throws INVALID_ARGUMENT for an invalid key. Calls reject with it if the cluster has no key slots.
+   */
+  key(key: string): Counter {
+    return new CounterHandle(this.#counterHost, parseKey(key));
+  }
+
   /** Allocates the uid's next number. It exceeds every number returned for the uid before this call began. */
   next(uid: UidLike, options?: UidCallOptions): Promise<bigint> {
     return (options === undefined ? this.#fastPath?.next(uid) : undefined) ?? this.#nextSlow(uid, options);
@@ -126,7 +172,7 @@ export class SeqClient {
 
   /** Allocates `count` consecutive numbers (1 to 1,000,000). The range includes `first` and `last`. */
   async nextRange(uid: UidLike, count: number, options?: UidCallOptions): Promise<SeqRange> {
-    return this.#allocateRange('nextRange', { uid: parseUid(uid), count: parseCount(count, RANGE_COUNT_MAX) }, options);
+    return this.#allocateRange('nextRange', { target: parseUid(uid), count: parseCount(count, RANGE_COUNT_MAX) }, options);
   }
 
   /**
@@ -141,13 +187,34 @@ export class SeqClient {
     return (options === undefined ? this.#fastPath?.nextMany(uids) : undefined) ?? this.#nextManySlow(uids, options);
   }
 
+  /** Does for keys what nextMany() does for uids. Rejects with INVALID_ARGUMENT if the cluster has no key slots. */
+  async nextManyKeys(keys: readonly string[], options?: CallOptions): Promise<(bigint | SeqError)[]> {
+    const parsed = parseKeys(keys);
+    const [first] = parsed;
+    if (first === undefined) return [];
+    return this.#call({ method: 'nextMany', options }, async (scope, strict) => {
+      const connection = await this.#connectionOrError(first, scope);
+      if (!(connection instanceof SeqError)) return callSet(connection, parsed, scope, strict);
+      if (connection.code === 'INVALID_ARGUMENT') throw connection;
+      return parsed.map(() => connection);
+    });
+  }
+
+  /**
+   * Follows many counters, as Counter.follow() does one, on one stream per AllocSvr. Counters can be added and deleted
+   * at any time. Throws INVALID_ARGUMENT, CLOSED, or RESOURCE_EXHAUSTED above 100,000 counters per client.
+   *
+   *   const watch = client.watch([{ counter: client.key('inbox/ada'), after: 0n }]);
+   *   for await (const { counter, after, upTo } of watch) await push(counter.key, after, upTo);
+   */
+  watch(counters: Iterable<{ readonly counter: Counter; readonly after: SeqLike }> = [], options: WatchOptions = {}): Watch {
+    if (this.#isClosed) throw closedError();
+    return this.#counterHost.reader.watch(counters, targetOf, options);
+  }
+
   /** Returns the last number allocated for the uid, without allocating one. */
   async current(uid: UidLike, options?: UidCallOptions): Promise<CurrentSeq> {
-    const parsed = parseUid(uid);
-    const { floor, others } = takeFloor(options);
-    return this.#callOne({ method: 'current', uid: parsed, options: others }, ({ attempts }, address, scope, strict) =>
-      attempts.current(address, { uid: parsed, floor, strict }, scope),
-    );
+    return this.#current(parseUid(uid), options);
   }
 
   /**
@@ -155,11 +222,7 @@ export class SeqClient {
    * idempotent. Rejects with INVALID_ARGUMENT if `to` is outside [1, 2^63-1] or more than 2^40 above the counter.
    */
   async advance(uid: UidLike, to: bigint, options?: CallOptions): Promise<bigint> {
-    const parsed = parseUid(uid);
-    const target = parseSeq(to);
-    return this.#callOne({ method: 'advance', uid: parsed, options }, ({ attempts }, address, scope) =>
-      attempts.advance(address, { uid: parsed, to: target }, scope),
-    );
+    return this.#advance(parseUid(uid), to, options);
   }
 
   /**
@@ -212,7 +275,12 @@ export class SeqClient {
    * returns, even after errors. The kinds may change between versions.
    */
   get underWay(): Readonly<Record<string, number>> {
-    return sumUnderWay([{ calls: this.#inFlightCount }, ...this.#sets.all.map((connection): UnderWay => connection.underWay)]);
+    return sumUnderWay([
+      { calls: this.#inFlightCount },
+      this.#subscriptions.underWay,
+      this.#counterHost.writer.underWay,
+      ...this.#sets.all.map((connection): UnderWay => connection.underWay),
+    ]);
   }
 
   /**
@@ -231,13 +299,15 @@ export class SeqClient {
     replaceTls(this.#config, tls);
   }
 
-  /** Rejects all calls in flight with CLOSED and closes the connections. Idempotent. */
+  /** Rejects all calls in flight with CLOSED, ends all follows and watches, and closes the connections. Idempotent. */
   close(): Promise<void> {
     if (this.#isClosed) return Promise.resolve();
     this.#isClosed = true;
     this.#events.emit('closed', { callsCutCount: this.#inFlightCount });
     for (const scope of this.#scopes) scope.stop(closedError());
     this.#warning.cancel();
+    this.#closing.abort(closedError());
+    this.#subscriptions.close();
     this.#sets.close();
     return Promise.resolve();
   }
@@ -257,11 +327,31 @@ export class SeqClient {
     });
   }
 
+  #createCounterHost(): CounterHost {
+    const { clock, random } = this.#config;
+    const closing = this.#closing;
+    const run: CounterHost['run'] = (target, operation, options) =>
+      (options === undefined ? this.#fastPath?.run(target, operation) : undefined) ?? this.#runSlow(target, operation, options);
+    const ask = (target: Target, options: CallOptions) =>
+      this.#callOne({ method: 'current', target, options }, ({ attempts }, address, scope, strict) =>
+        attempts.stability(address, { target, strict }, scope),
+      );
+    return {
+      run,
+      nextRange: async (target, count, options) => this.#allocateRange('nextRange', { target, count: parseCount(count, RANGE_COUNT_MAX) }, options),
+      current: (target, options) => this.#current(target, options),
+      advance: (target, to, options) => this.#advance(target, to, options),
+      writer: new Writer({ clock, random, closing, run, termsOf: (target) => this.#sets.find(target)?.cache.table ?? {} }),
+      reader: new Reader({ clock, closing, ask, subscriptions: this.#subscriptions }),
+    };
+  }
+
   #createFastPath(): FastPath {
     const { home } = this.#sets;
     return new FastPath({
       timeoutMs: this.#config.timeoutMs,
       home,
+      isAtHome: (key) => this.#sets.find(key) === home,
       begin: () => this.#beginFast(home),
       end: () => {
         this.#fastCount -= 1;
@@ -272,11 +362,15 @@ export class SeqClient {
         this.#resume({ method: 'next', startedMs, error }, (scope) =>
           callOwner(home.deps, scope, parseUid(uid), (address) => this.#nextAt(home, address, uid, scope), error),
         ),
+      retry: (target, operation, startedMs, error) =>
+        this.#resume({ method: methodOf(operation), startedMs, error }, (scope) =>
+          callOwner(home.deps, scope, target, (address) => home.attempts.run(address, { target }, repeatOf(operation), scope), error),
+        ),
       retryNextMany: (uids, startedMs, items) =>
         this.#resume(
           { method: 'nextMany', startedMs, error: items.find((item) => SeqError.is(item) && !item.definite) as SeqError | undefined },
           (scope) => {
-            const send = (address: string, chunk: readonly Uid[]) => home.attempts.nextMany(address, chunk, scope);
+            const send = (address: string, chunk: readonly Target[]) => home.attempts.nextMany(address, chunk, scope);
             return callMany(home.deps, scope, uids.map(parseUid), send, items);
           },
         ),
@@ -290,7 +384,7 @@ export class SeqClient {
   }
 
   async #nextAt(connection: SetConnection, address: string, uid: bigint, scope: CallScope): Promise<bigint> {
-    const { first } = await connection.attempts.next(address, { uid: parseUid(uid), count: 1 }, scope);
+    const { first } = await connection.attempts.next(address, { target: parseUid(uid), count: 1 }, scope);
     return first;
   }
 
@@ -309,7 +403,7 @@ export class SeqClient {
   }
 
   async #nextSlow(uid: UidLike, options: UidCallOptions | undefined): Promise<bigint> {
-    const { first } = await this.#allocateRange('next', { uid: parseUid(uid), count: 1 }, options);
+    const { first } = await this.#allocateRange('next', { target: parseUid(uid), count: 1 }, options);
     return first;
   }
 
@@ -321,29 +415,49 @@ export class SeqClient {
 
   async #allocateRange(
     method: CallMethod,
-    { uid, count }: { readonly uid: Uid; readonly count: number },
+    { target, count }: { readonly target: Target; readonly count: number },
     options: UidCallOptions | undefined,
   ): Promise<SeqRange> {
     const { floor, others } = takeFloor(options);
-    return this.#callOne({ method, uid, options: others }, ({ attempts }, address, scope, strict) =>
-      attempts.next(address, { uid, count, floor, strict }, scope),
+    return this.#callOne({ method, target, options: others }, ({ attempts }, address, scope, strict) =>
+      attempts.next(address, { target, count, floor, strict }, scope),
     );
   }
 
-  /** Routes a call for one uid to its set, and within the set to its owner. */
+  async #current(target: Target, options: UidCallOptions | undefined): Promise<CurrentSeq> {
+    const { floor, others } = takeFloor(options);
+    return this.#callOne({ method: 'current', target, options: others }, ({ attempts }, address, scope, strict) =>
+      attempts.current(address, { target, floor, strict }, scope),
+    );
+  }
+
+  async #advance(target: Target, to: bigint, options: CallOptions | undefined): Promise<bigint> {
+    const request = { target, to: parseSeq(to) };
+    return this.#callOne({ method: 'advance', target, options }, ({ attempts }, address, scope) => attempts.advance(address, request, scope));
+  }
+
+  async #runSlow<Value>(target: Target, operation: Operation<Value>, options: UidCallOptions | undefined): Promise<Value> {
+    const { floor, others } = takeFloor(options);
+    let attemptCount = 0;
+    return this.#callOne({ method: methodOf(operation), target, options: others }, ({ attempts }, address, scope, strict) =>
+      attempts.run(address, { target, floor, strict }, attemptCount++ === 0 ? operation : repeatOf(operation), scope),
+    );
+  }
+
+  /** Routes a call for one counter to its set, and within the set to its owner. */
   #callOne<Value>(
-    call: Call & { readonly uid: Uid },
+    call: Call & { readonly target: Target },
     send: (connection: SetConnection, address: string, scope: CallScope, strict: boolean) => Promise<Value>,
   ): Promise<Value> {
-    const { uid } = call;
+    const { target } = call;
     return this.#call(call, async (scope, strict) => {
-      const connection = this.#sets.find(uid) ?? (await this.#sets.connectionFor(uid, scope));
-      return connection.withinLimit(() => callOwner(connection.deps, scope, uid, (address) => send(connection, address, scope, strict)));
+      const connection = this.#sets.find(target) ?? (await this.#sets.connectionFor(target, scope));
+      return connection.withinLimit(() => callOwner(connection.deps, scope, target, (address) => send(connection, address, scope, strict)));
     });
   }
 
   /** Calls each set independently, so that an unavailable set affects only its own uids. */
-  async #callMany(uids: readonly Uid[], scope: CallScope, strict: boolean): Promise<(bigint | SeqError)[]> {
+  async #callMany(uids: readonly Target[], scope: CallScope, strict: boolean): Promise<(bigint | SeqError)[]> {
     const results: (bigint | SeqError)[] = [];
     const indexesBySet = new Map<SetConnection, number[]>();
     for (const [index, uid] of uids.entries()) {
@@ -353,20 +467,18 @@ export class SeqClient {
     }
     await Promise.all(
       [...indexesBySet].map(async ([connection, indexes]) => {
-        const setUids = indexes.map((index) => uids[index] as Uid);
-        const items = await connection.withinLimit(() =>
-          callMany(connection.deps, scope, setUids, (address, chunk) => connection.attempts.nextMany(address, chunk, scope, strict)),
-        );
+        const setUids = indexes.map((index) => uids[index] as Target);
+        const items = await callSet(connection, setUids, scope, strict);
         for (const [at, index] of indexes.entries()) results[index] = items[at] as bigint | SeqError;
       }),
     );
     return results;
   }
 
-  /** Returns an error that affects only this uid, and throws one that ends the whole call. */
-  async #connectionOrError(uid: Uid, scope: CallScope): Promise<SetConnection | SeqError> {
+  /** Returns an error that affects only this counter, and throws one that ends the whole call. */
+  async #connectionOrError(target: Target, scope: CallScope): Promise<SetConnection | SeqError> {
     try {
-      return await this.#sets.connectionFor(uid, scope);
+      return await this.#sets.connectionFor(target, scope);
     } catch (error) {
       if (!(error instanceof SeqError) || error.code === 'ABORTED' || error.code === 'CLOSED') throw error;
       return error;
@@ -374,13 +486,13 @@ export class SeqClient {
   }
 
   /** Runs a call on the slow path, with metrics and tracing. */
-  async #call<Value>({ method, uid, options, spentMs = 0 }: Call, run: (scope: CallScope, strict: boolean) => Promise<Value>): Promise<Value> {
+  async #call<Value>({ method, target, options, spentMs = 0 }: Call, run: (scope: CallScope, strict: boolean) => Promise<Value>): Promise<Value> {
     const { clock } = this.#config;
     const startedMs = clock.nowMs() - spentMs;
     const counts = this.#stats.of(method);
     try {
       const work = (): Promise<Value> => this.#scoped(options, run, spentMs);
-      const value = await (this.#trace === undefined ? work() : this.#trace.during(method, uid, work));
+      const value = await (this.#trace === undefined ? work() : this.#trace.during(method, target, work));
       counts.answered(clock.nowMs() - startedMs);
       return value;
     } catch (error) {
@@ -411,11 +523,17 @@ export class SeqClient {
   }
 }
 
+/** Allocates one number for each of many counters of one set. */
+function callSet(connection: SetConnection, targets: readonly Target[], scope: CallScope, strict: boolean): Promise<(bigint | SeqError)[]> {
+  const { deps, attempts } = connection;
+  return connection.withinLimit(() => callMany(deps, scope, targets, (address, chunk) => attempts.nextMany(address, chunk, scope, strict)));
+}
+
 interface Call {
   readonly method: CallMethod;
   readonly options?: CallOptions | undefined;
   /** Absent for `nextMany`. */
-  readonly uid?: Uid;
+  readonly target?: Target;
   /** The part of the timeout that the fast path has already used. */
   readonly spentMs?: number;
 }

@@ -43,6 +43,10 @@ export function busyError(message: string): SeqError {
   return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: BUSY_RETRY_AFTER_MS });
 }
 
+export function abortedError(signal: AbortSignal | undefined): SeqError {
+  return new SeqError('ABORTED', 'the call was aborted by its signal', optional('cause', signal?.reason as unknown));
+}
+
 export function closedError(): SeqError {
   return new SeqError('CLOSED', 'the client was closed');
 }

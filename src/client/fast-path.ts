@@ -2,34 +2,42 @@ import type { SeqError } from '../base/errors.js';
 import { toBigInt, highOf, lowOf } from '../base/uint64.js';
 import { type Seq, UID_MAX } from '../model/ids.js';
 import type { RoutingTable } from '../model/routing.js';
+import { type CallMethod, methodOf } from './metrics.js';
 import { pushTo } from './next-many.js';
 import { NEXT_MANY_UIDS_MAX } from './options.js';
 import type { SetConnection } from './routing/set.js';
-import type { Ops } from './transport/frame.js';
+import type { Target } from './routing/table.js';
+import type { AnswerDetail, Intent, Ops } from './transport/frame.js';
+import type { Operation } from './transport/operations.js';
 import type { OperationStream } from './transport/stream.js';
 
 const TWO_32 = 2 ** 32;
 /** A decimal string of at most this many digits converts to a `number` exactly. */
 const DIGITS_MAX = 15;
 
+export type FastCalls = Pick<FastPath, 'next' | 'nextMany' | 'run'>;
+
 /** What the fast path needs from the client. */
 interface FastPathHost {
   readonly timeoutMs: number;
   readonly home: SetConnection;
+  /** Whether the key is known to belong to the home set. */
+  isAtHome(key: string): boolean;
   /** Counts a call as in flight. Returns false if the client is closed or has too many calls in flight. */
   begin(): boolean;
   end(): void;
   /** Records a call that succeeded on its first attempt. */
-  answered(method: 'next' | 'nextMany', startedMs: number): void;
+  answered(method: CallMethod, startedMs: number): void;
   /** Continues a call on the slow path after its first attempt failed. */
   retryNext(uid: bigint, startedMs: number, error: SeqError): Promise<bigint>;
+  retry<Value>(target: Target, operation: Operation<Value>, startedMs: number, error: SeqError): Promise<Value>;
   retryNextMany(uids: readonly bigint[], startedMs: number, items: readonly (Seq | SeqError)[]): Promise<(bigint | SeqError)[]>;
 }
 
 /**
- * Handles the common case: a call without options, for a uid of the home set whose owner is known. Such a call costs
- * one promise and one object, and needs no timer or CallScope. All other calls take the slow path, as do calls whose
- * first attempt fails.
+ * Handles the common case: a call without options, for a counter of the home set whose owner is known. Such a call
+ * costs one promise and one object, and needs no timer or CallScope. All other calls take the slow path, as do calls
+ * whose first attempt fails.
  */
 export class FastPath {
   readonly #host: FastPathHost;
@@ -77,6 +85,27 @@ export class FastPath {
       if (indexesByStream === undefined) stream.send(new BatchPart(batch, undefined));
       else for (const [each, indexes] of indexesByStream) each.send(new BatchPart(batch, indexes));
     });
+  }
+
+  /** Sends any single operation, for a uid or a key. Returns `undefined` if the call must take the slow path. */
+  run<Value>(target: Target, operation: Operation<Value>): Promise<Value> | undefined {
+    const host = this.#host;
+    const { cache } = host.home;
+    const isKey = typeof target === 'string';
+    if (isKey && !host.isAtHome(target)) return undefined;
+    const low = isKey ? cache.slotOf(target) : lowOf(target);
+    const high = isKey ? cache.keySlotsVersion : highOf(target);
+    const stream = isKey ? this.#keyStreamFor(low, high) : this.#streamFor(low, high);
+    if (stream === undefined || !host.begin()) return undefined;
+    return new Promise((resolve, reject) =>
+      stream.send(new FastOp({ host, startedMs: stream.turnMs(), resolve, reject, target, low, high, operation })),
+    );
+  }
+
+  #keyStreamFor(slot: number, version: number): OperationStream | undefined {
+    const { cache, attempts } = this.#host.home;
+    const address = cache.ownerOfSlot(slot, version)?.alloc?.address;
+    return address === undefined ? undefined : attempts.streamTo(address, false, true);
   }
 
   /** Returns the stream to the uid's owner, or `undefined` if the home set has no known owner for it. */
@@ -146,6 +175,62 @@ class FastCall implements Ops {
     const host = this.#host;
     host.end();
     host.retryNext(toBigInt(this.#low, this.#high), this.deadlineMs - host.timeoutMs, error).then(this.#resolve, this.#reject);
+  }
+}
+
+interface OperationCall<Value> extends Call<Value> {
+  readonly target: Target;
+  readonly low: number;
+  readonly high: number;
+  readonly operation: Operation<Value>;
+}
+
+/** The general form of FastCall, which stays separate so that `next(uid)` pays nothing for keys and reservations. */
+class FastOp<Value> implements Ops {
+  readonly size = 1;
+  readonly isDone = false;
+  readonly deadlineMs: number;
+  readonly intent: Intent | undefined;
+  readonly #call: OperationCall<Value>;
+
+  constructor(call: OperationCall<Value>) {
+    this.deadlineMs = call.startedMs + call.host.timeoutMs;
+    this.intent = call.operation.intent;
+    this.#call = call;
+  }
+
+  key(): string | undefined {
+    const { target } = this.#call;
+    return typeof target === 'string' ? target : undefined;
+  }
+
+  uidLow(): number {
+    return this.#call.low;
+  }
+
+  uidHigh(): number {
+    return this.#call.high;
+  }
+
+  count(): number {
+    return this.#call.operation.count;
+  }
+
+  sent(): void {
+    // Nothing to record, because the error of a failed attempt shows whether it was sent.
+  }
+
+  answered(_index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void {
+    const { host, startedMs, operation, resolve } = this.#call;
+    host.end();
+    host.answered(methodOf(operation), startedMs);
+    resolve(operation.read(toBigInt(low, high), isExact, detail));
+  }
+
+  failed(_index: number, error: SeqError): void {
+    const { host, startedMs, target, operation, resolve, reject } = this.#call;
+    host.end();
+    host.retry(target, operation, startedMs, error).then(resolve, reject);
   }
 }
 

@@ -1,6 +1,7 @@
 import type { ErrorCode, SeqError } from '../base/errors.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
 
+/** Calls for keys count like those for uids. A reserve counts as `next`; a settle and a stable count as `current`. */
 export type CallMethod = 'next' | 'nextRange' | 'nextMany' | 'current' | 'advance';
 const METHODS: readonly CallMethod[] = ['next', 'nextRange', 'nextMany', 'current', 'advance'];
 /** The upper bound of the first bucket (50 us). Each further bound doubles. */
@@ -43,7 +44,7 @@ export class ClientStats {
   }
 
   /** Records a call that the current reply completed. */
-  answered(method: 'next' | 'nextMany', startedMs: number): void {
+  answered(method: CallMethod, startedMs: number): void {
     const counts = method === 'next' ? this.#next : this.of(method);
     counts.answered(this.replyAtMs - startedMs);
   }
@@ -63,6 +64,11 @@ export class ClientStats {
       monotonicityViolations: this.violationCount,
     };
   }
+}
+
+/** Returns the method under which a single operation is counted. */
+export function methodOf({ count }: { readonly count: number }): CallMethod {
+  return count === 0 ? 'current' : 'next';
 }
 
 /** The completed calls of one method. */

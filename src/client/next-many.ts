@@ -1,27 +1,28 @@
 import { SeqError } from '../base/errors.js';
-import type { Seq, Uid } from '../model/ids.js';
+import type { Seq } from '../model/ids.js';
 import { BatchCall, type Chunk } from './retry-policy.js';
 import { type CallDependencies, type CallScope, ensureTable, retry } from './retry.js';
+import type { Target } from './routing/table.js';
 
 /** The maximum number of concurrent requests of one `nextMany`. */
 const REQUESTS_MAX = 32;
 
 /** Sends one chunk. */
-export type SendMany = (address: string, uids: Uid[]) => Promise<(Seq | SeqError)[]>;
+export type SendMany = (address: string, targets: Target[]) => Promise<(Seq | SeqError)[]>;
 
 /**
- * Allocates one number per uid, in rounds, until every item is settled or `scope` ends. Results are in input order. An
+ * Allocates one number per counter, in rounds, until every item is settled or `scope` ends. Results are in input order. An
  * item that fails, such as a uid outside the set, yields a SeqError. The whole call rejects only with ABORTED or
  * CLOSED. `firstRound` holds the results of an attempt already made on the fast path.
  */
 export async function callMany(
   deps: CallDependencies,
   scope: CallScope,
-  uids: readonly Uid[],
+  targets: readonly Target[],
   send: SendMany,
   firstRound?: readonly (Seq | SeqError)[],
 ): Promise<(Seq | SeqError)[]> {
-  const batch = new BatchCall(uids);
+  const batch = new BatchCall(targets);
   try {
     const failed = firstRound && recordFirstRound(batch, firstRound);
     if (firstRound !== undefined && failed === undefined) return batch.results();
@@ -42,7 +43,7 @@ function recordFirstRound(batch: BatchCall, firstRound: readonly (Seq | SeqError
 /** Requests each pending item once. If any remain, throws the error that determines the next retry. */
 async function runRound(deps: CallDependencies, scope: CallScope, batch: BatchCall, send: SendMany): Promise<void> {
   await ensureTable(deps, scope);
-  const queue = batch.plan((uid) => deps.cache.pick(uid));
+  const queue = batch.plan((target) => deps.cache.pick(target));
   const worker = async (): Promise<void> => {
     for (let chunk = queue.shift(); chunk !== undefined; chunk = queue.shift()) await sendChunk(scope, batch, chunk, send);
   };
@@ -53,7 +54,7 @@ async function runRound(deps: CallDependencies, scope: CallScope, batch: BatchCa
 
 async function sendChunk(scope: CallScope, batch: BatchCall, chunk: Chunk, send: SendMany): Promise<void> {
   try {
-    batch.record(chunk, await send(chunk.address, batch.uidsOf(chunk)), false);
+    batch.record(chunk, await send(chunk.address, batch.targetsOf(chunk)), false);
   } catch (error) {
     if (!(error instanceof SeqError)) throw error;
     batch.record(chunk, error, scope.stopError !== undefined);
@@ -64,9 +65,9 @@ function endsWholeCall(error: SeqError): boolean {
   return error.code === 'ABORTED' || error.code === 'CLOSED';
 }
 
-/** Adds the index of an item to the group of its destination. */
-export function pushTo<Key>(groups: Map<Key, number[]>, key: Key, index: number): void {
-  const indexes = groups.get(key);
-  if (indexes === undefined) groups.set(key, [index]);
-  else indexes.push(index);
+/** Adds an item to the group of its destination. */
+export function pushTo<Key, Item>(groups: Map<Key, Item[]>, key: Key, item: Item): void {
+  const items = groups.get(key);
+  if (items === undefined) groups.set(key, [item]);
+  else items.push(item);
 }

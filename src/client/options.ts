@@ -2,7 +2,9 @@ import { type Clock, systemClock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
 import { splitAddress } from '../model/address.js';
-import { parseFloor, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
+import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
+import { parseKey } from '../model/keys.js';
+import { RESERVATION_ID_BYTES_MAX } from '../rpc/limits.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import { clientTransport, grpcTransport, type Transport } from '../rpc/transport.js';
 
@@ -78,6 +80,31 @@ export interface UidCallOptions extends CallOptions {
   readonly floor?: bigint;
 }
 
+/** A cursor as databases return it: a bigint, a safe integer or a decimal string, in [0, 2^63-1]. */
+export type SeqLike = bigint | number | string;
+
+export interface ReserveOptions extends UidCallOptions {
+  /** Names the reservation: 1 to 128 bytes that no other write uses. Default: a new unique id. */
+  readonly id?: string | undefined;
+}
+
+export interface SettleOptions extends CallOptions {
+  /** The number that the record was stored under. If the owner reserved another, the outcome is `unknown`. */
+  readonly seq?: bigint | undefined;
+}
+
+export interface StableOptions extends CallOptions {
+  /** The reader's cursor: a stable number that this reader got earlier, or 0. NEVER the highest number it has read. */
+  readonly after: SeqLike;
+  /** How long to wait for a stable number above `after`, in [0, 600000]. It does not count towards `timeoutMs`. */
+  readonly waitMs?: number | undefined;
+}
+
+export interface FollowOptions {
+  /** Ends the iteration without an error. */
+  readonly signal?: AbortSignal | undefined;
+}
+
 /** SeqClientOptions after validation, with defaults filled in. */
 export interface ClientConfig {
   readonly endpoints: readonly string[];
@@ -123,6 +150,10 @@ const CLIENT_KEYS: ReadonlySet<string> = new Set([
 const TLS_KEYS: ReadonlySet<string> = new Set(['ca', 'cert', 'key']);
 const RETRY_KEYS: ReadonlySet<string> = new Set(['maxAttempts', 'baseMs', 'maxMs']);
 const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']);
+const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', 'floor', ...CALL_KEYS]);
+const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', ...CALL_KEYS]);
+const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
+const WATCH_KEYS: ReadonlySet<string> = new Set(['signal', 'onError']);
 
 /** Validates the options and fills in defaults. Throws INVALID_ARGUMENT with the offending value and the rule. */
 export function parseClientOptions(options: SeqClientOptions): ClientConfig {
@@ -149,7 +180,7 @@ export function parseCallOptions(
   if (options === undefined) return { timeoutMs: defaults.timeoutMs, strict: defaults.strict, signal: undefined };
   checkObject(options, 'call options', CALL_KEYS);
   const { signal, timeoutMs, strict } = options;
-  if (signal !== undefined && !(signal instanceof AbortSignal)) throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
+  checkSignal(signal);
   return {
     timeoutMs: parseInteger(timeoutMs ?? defaults.timeoutMs, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
     signal,
@@ -172,9 +203,79 @@ export function parseUids(values: readonly unknown[]): Uid[] {
   return values.map(parseUid);
 }
 
+/** Throws INVALID_ARGUMENT unless `values` is an array of at most NEXT_MANY_UIDS_MAX valid keys. */
+export function parseKeys(values: readonly unknown[]): string[] {
+  if (!Array.isArray(values)) throw invalid(`keys must be an array, got ${show(values)}`);
+  if (values.length > NEXT_MANY_UIDS_MAX) throw invalid(`nextManyKeys takes at most ${NEXT_MANY_UIDS_MAX} keys, got ${values.length}`);
+  return Array.from(values, parseKey);
+}
+
+/** Separates the id from the other options, which are `undefined` if there are none. Throws INVALID_ARGUMENT. */
+export function parseReserveOptions(options: ReserveOptions): { readonly id: string | undefined; readonly others: UidCallOptions | undefined } {
+  checkObject(options, 'options of reserve', RESERVE_KEYS);
+  const { id, ...others } = options;
+  return { id: id === undefined ? undefined : parseReservationId(id), others: Object.keys(others).length === 0 ? undefined : others };
+}
+
+/** Separates the number from the other options, which are `undefined` if there are none. Throws INVALID_ARGUMENT. */
+export function parseSettleOptions(options: SettleOptions): { readonly seq: bigint | undefined; readonly others: CallOptions | undefined } {
+  checkObject(options, 'options of settle', SETTLE_KEYS);
+  const { seq, ...others } = options;
+  return { seq: seq === undefined ? undefined : parseSeq(seq), others: Object.keys(others).length === 0 ? undefined : others };
+}
+
+/** Throws INVALID_ARGUMENT unless the id is well-formed text of 1 to 128 bytes. */
+export function parseReservationId(id: unknown): string {
+  if (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > RESERVATION_ID_BYTES_MAX || /\p{Surrogate}/u.test(id))
+    throw invalid(`a reservation id must be 1 to ${RESERVATION_ID_BYTES_MAX} bytes of well-formed text, got ${show(id)}`);
+  return id;
+}
+
+/** StableOptions after validation. */
+export interface StableQuery {
+  readonly after: bigint;
+  readonly waitMs: number | undefined;
+  readonly others: CallOptions;
+}
+
+/** Throws INVALID_ARGUMENT unless the options are as documented. `after` is required unless it has a default. */
+export function parseStableOptions(options: Partial<StableOptions>, defaultAfter?: bigint): StableQuery {
+  checkObject(options, 'options of stable', STABLE_KEYS);
+  const { after = defaultAfter, waitMs, ...others } = options;
+  if (waitMs !== undefined) parseInteger(waitMs, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
+  return { after: parseCursor(after), waitMs, others };
+}
+
+/** Throws INVALID_ARGUMENT unless the value is a SeqLike. */
+export function parseCursor(value: unknown): bigint {
+  const isInteger =
+    typeof value === 'bigint' ||
+    (typeof value === 'number' && Number.isSafeInteger(value)) ||
+    (typeof value === 'string' && /^\d{1,19}$/.test(value));
+  const cursor = isInteger ? BigInt(value) : -1n;
+  if (cursor < 0n || cursor > SEQ_MAX) throw invalid(`after must be a whole number in [0, ${SEQ_MAX}], and 0 for a new reader, got ${show(value)}`);
+  return cursor;
+}
+
+/** Throws INVALID_ARGUMENT unless the options of a follow or a watch are as documented. */
+export function checkWatchOptions(options: FollowOptions & { readonly onError?: unknown }): void {
+  checkObject(options, 'options', WATCH_KEYS);
+  checkSignal(options.signal);
+  if (options.onError !== undefined) checkFunction(options.onError, 'onError');
+}
+
+/** Throws INVALID_ARGUMENT unless the value is a function. */
+export function checkFunction(value: unknown, what: string): void {
+  if (typeof value !== 'function') throw invalid(`${what} must be a function, got ${show(value)}`);
+}
+
+function checkSignal(signal: unknown): void {
+  if (signal !== undefined && !(signal instanceof AbortSignal)) throw invalid(`signal must be an AbortSignal, got ${show(signal)}`);
+}
+
 function parseOnWarning({ onWarning, wire }: SeqClientOptions): ClientConfig['onWarning'] {
   if (onWarning === undefined) return wire === undefined ? (message) => process.emitWarning(message, 'SeqsvrWarning') : undefined;
-  if (typeof onWarning !== 'function') throw invalid(`onWarning must be a function, got ${show(onWarning)}`);
+  checkFunction(onWarning, 'onWarning');
   return onWarning;
 }
 

@@ -18,7 +18,10 @@ export interface Given {
  * returned before the call began. Identifies both allocations for logging.
  */
 export interface MonotonicityViolation extends Given {
+  /** The uid, or the key's slot if `key` is set. */
   readonly uid: bigint;
+  /** Set if the counter belongs to a key. It is '' if the call had already timed out. */
+  readonly key?: string;
   readonly earlier: Given;
 }
 
@@ -37,6 +40,7 @@ export class OrderChecker {
   readonly #samples: (SampledUid | undefined)[];
   readonly #onViolation: (violation: MonotonicityViolation) => void;
   #returnCount = 0;
+  #forKeys: OrderChecker | undefined;
 
   /** `uidCount` is in [1, AUDITED_UIDS_MAX]. */
   constructor({ uidCount, onViolation }: { readonly uidCount: number; readonly onViolation: (violation: MonotonicityViolation) => void }) {
@@ -50,6 +54,12 @@ export class OrderChecker {
   /** The number of answers returned for sampled uids. A frame records it when it is sent, as a logical timestamp. */
   get returnCount(): number {
     return this.#returnCount;
+  }
+
+  /** Returns the checker for key slots, which must not be confused with the uids of the same number. */
+  forKeys(): OrderChecker {
+    this.#forKeys ??= new OrderChecker({ uidCount: this.#uidCount, onViolation: this.#onViolation });
+    return this.#forKeys;
   }
 
   /** Checks an allocation. A rejected answer is checked too, because its numbers were allocated all the same. */
@@ -68,7 +78,7 @@ export class OrderChecker {
     }
     this.#missCounts[bucket] = 0;
     const conflict = sample.findConflict(answer);
-    if (conflict !== undefined) this.#onViolation({ uid: toBigInt(uidLow, uidHigh), ...givenBy(answer, endpoint), earlier: conflict.given });
+    if (conflict !== undefined) this.#onViolation({ ...counterOf(answer), ...givenBy(answer, endpoint), earlier: conflict.given });
     if (isAccepted) sample.record(answer, endpoint, ++this.#returnCount);
   }
 }
@@ -128,6 +138,10 @@ class ReturnedAnswer {
     const hadReturned = this.#ordinal <= answer.returnedBefore;
     return hadReturned || !isAbove(this.#low, this.#high, answer.lastLow, answer.lastHigh);
   }
+}
+
+function counterOf({ uidLow, uidHigh, key }: Answer): Pick<MonotonicityViolation, 'uid' | 'key'> {
+  return key === undefined ? { uid: toBigInt(uidLow, uidHigh) } : { uid: BigInt(uidLow), key };
 }
 
 function givenBy({ low, high, epoch }: Answer, endpoint: string): Given {

@@ -1,9 +1,10 @@
 import { assert } from '../base/assert.js';
 import { optional, SeqError } from '../base/errors.js';
 import { backoffMs, type Random } from '../base/random.js';
-import type { Seq, Uid } from '../model/ids.js';
+import type { Seq } from '../model/ids.js';
 import { UIDS_PER_REQUEST_MAX } from '../rpc/limits.js';
 import type { RetryOptions } from './options.js';
+import { showTarget, type Target } from './routing/table.js';
 
 /** The maximum number of consecutive redirects, so that two nodes that redirect to each other cannot cause a loop. */
 export const REDIRECTS_MAX = 3;
@@ -100,34 +101,34 @@ function toPublicError(error: SeqError): SeqError {
 /** The part of a `nextMany` that is sent to one AllocSvr in one request. */
 export interface Chunk {
   readonly address: string;
-  /** Indexes into the caller's array of uids. */
+  /** Indexes into the caller's array of targets. */
   readonly indexes: number[];
 }
 
 /** Tracks the results and failures of a `nextMany` on the slow path, and decides which items to retry where. */
 export class BatchCall {
-  readonly #uids: readonly Uid[];
+  readonly #targets: readonly Target[];
   readonly #results: (Seq | SeqError | undefined)[];
   readonly #failures = new Map<number, CallFailures>();
   /** The last error of each item that will be retried. */
   #failed = new Map<number, SeqError>();
   #pending: readonly number[];
 
-  constructor(uids: readonly Uid[]) {
-    this.#uids = uids;
-    this.#results = uids.map(() => undefined);
-    this.#pending = [...uids.keys()];
+  constructor(targets: readonly Target[]) {
+    this.#targets = targets;
+    this.#results = targets.map(() => undefined);
+    this.#pending = [...targets.keys()];
   }
 
-  uidsOf(chunk: Chunk): Uid[] {
-    return chunk.indexes.map((index) => this.#uids[index] as Uid);
+  targetsOf(chunk: Chunk): Target[] {
+    return chunk.indexes.map((index) => this.#targets[index] as Target);
   }
 
   /**
    * Plans the next round by grouping the pending items by owner, following redirects from the previous round. An item
    * without an owner fails for this round. An item for which `pick` throws fails permanently.
    */
-  plan(pick: (uid: Uid) => string | undefined): Chunk[] {
+  plan(pick: (target: Target) => string | undefined): Chunk[] {
     const redirects = this.#failed;
     const pending = this.#pending;
     this.#failed = new Map();
@@ -149,12 +150,12 @@ export class BatchCall {
   }
 
   /** Returns the owner's address, or records the item's failure and returns `undefined`. */
-  #pickFor(index: number, pick: (uid: Uid) => string | undefined): string | undefined {
-    const uid = this.#uids[index] as Uid;
+  #pickFor(index: number, pick: (target: Target) => string | undefined): string | undefined {
+    const target = this.#targets[index] as Target;
     try {
-      const address = pick(uid);
+      const address = pick(target);
       if (address !== undefined) return address;
-      this.#fail(index, new SeqError('UNAVAILABLE', `no AllocSvr serves the section of uid ${uid} now`, { definite: true }), false);
+      this.#fail(index, new SeqError('UNAVAILABLE', `no AllocSvr serves the section of ${showTarget(target)} now`, { definite: true }), false);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       this.#fail(index, error, false);

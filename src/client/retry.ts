@@ -2,15 +2,15 @@ import { setMaxListeners } from 'node:events';
 import { unreachable } from '../base/assert.js';
 import { Canceller, type CancelSignal } from '../base/cancellation.js';
 import { type Clock, sleep } from '../base/clock.js';
-import { optional, SeqError } from '../base/errors.js';
+import { SeqError } from '../base/errors.js';
 import type { Random } from '../base/random.js';
-import type { Uid } from '../model/ids.js';
 import { isSame } from '../model/version.js';
+import { abortedError } from './errors.js';
 import type { ClientStats } from './metrics.js';
 import type { RetryOptions } from './options.js';
 import { CallFailures, RetryPolicy } from './retry-policy.js';
 import type { RouteRefresh } from './routing/route-refresh.js';
-import type { RoutingCache } from './routing/table.js';
+import { type RoutingCache, showTarget, type Target } from './routing/table.js';
 
 /** How often a waiting call polls for a newer routing table. This bounds the time to notice a takeover. */
 const ROUTE_POLL_MS = 100;
@@ -28,18 +28,18 @@ export interface CallDependencies {
 }
 
 /**
- * Sends a call to the uid's owner, retrying and following redirects until it succeeds or times out. `send` makes one
+ * Sends a call to the counter's owner, retrying and following redirects until it succeeds or times out. `send` makes one
  * attempt. Rejects with a SeqError other than NOT_OWNER. See retry() for `failed`.
  */
 export function callOwner<Value>(
   deps: CallDependencies,
   scope: CallScope,
-  uid: Uid,
+  target: Target,
   send: (address: string) => Promise<Value>,
   failed?: SeqError,
 ): Promise<Value> {
   const attempt = async (redirect: string | undefined): Promise<Value> => {
-    const address = redirect ?? deps.cache.pick(uid) ?? (await findOwner(deps, scope, uid));
+    const address = redirect ?? deps.cache.pick(target) ?? (await findOwner(deps, scope, target));
     return send(address);
   };
   return retry(deps, scope, attempt, failed);
@@ -123,10 +123,10 @@ async function waitForRoute(deps: CallDependencies, scope: CallScope, waitMs: nu
   return undefined;
 }
 
-async function findOwner(deps: CallDependencies, scope: CallScope, uid: Uid): Promise<string> {
+async function findOwner(deps: CallDependencies, scope: CallScope, target: Target): Promise<string> {
   await ensureTable(deps, scope);
-  const address = deps.cache.pick(uid);
-  if (address === undefined) throw new SeqError('UNAVAILABLE', `no AllocSvr serves the section of uid ${uid} now`, { definite: true });
+  const address = deps.cache.pick(target);
+  if (address === undefined) throw new SeqError('UNAVAILABLE', `no AllocSvr serves the section of ${showTarget(target)} now`, { definite: true });
   return address;
 }
 
@@ -153,8 +153,7 @@ export class CallScope {
     const leftMs = Math.max(0, timeoutMs - spentMs);
     this.#deadlineMs = clock.nowMs() + leftMs;
     const cancelTimer = clock.after(leftMs, () => this.#timeOut());
-    const onAbort = (): void =>
-      this.stop(new SeqError('ABORTED', 'the call was aborted by its signal', optional('cause', signal?.reason as unknown)));
+    const onAbort = (): void => this.stop(abortedError(signal));
     // Many calls may share one signal, so disable Node's listener leak warning.
     if (signal !== undefined) setMaxListeners(0, signal);
     signal?.addEventListener('abort', onAbort, { once: true });

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { Tracing } from '../base/tracing.js';
-import type { Uid } from '../model/ids.js';
-import type { FastPath } from './fast-path.js';
+import type { FastCalls } from './fast-path.js';
 import type { CallMethod } from './metrics.js';
+import type { Target } from './routing/table.js';
 
 /** Creates spans for calls made inside a sampled span of the application. Other calls pay only for that check. */
 export class CallTrace {
@@ -19,23 +19,25 @@ export class CallTrace {
   }
 
   /** Restricts the fast path, which creates no spans, to calls that are not traced. */
-  untraced(fast: FastPath): Pick<FastPath, 'next' | 'nextMany'> {
+  untraced(fast: FastCalls): FastCalls {
     const isTraced = (): boolean => this.#tracing.active() !== undefined;
     return {
       next: (uid) => (isTraced() ? undefined : fast.next(uid)),
       nextMany: (uids) => (isTraced() ? undefined : fast.nextMany(uids)),
+      run: (target, operation) => (isTraced() ? undefined : fast.run(target, operation)),
     };
   }
 
-  /** Runs a call inside its own span. `uid` is `undefined` for `nextMany`. */
-  during<Value>(method: CallMethod, uid: Uid | undefined, work: () => Promise<Value>): Promise<Value> {
+  /** Runs a call inside its own span. `target` is `undefined` for `nextMany`. */
+  during<Value>(method: CallMethod, target: Target | undefined, work: () => Promise<Value>): Promise<Value> {
     const span = this.#tracing.child(`client.${method}`);
-    if (span !== undefined && uid !== undefined) span.set({ 'seqsvr.uid_hash': hashOf(uid) });
+    if (span !== undefined && target !== undefined)
+      span.set({ [typeof target === 'string' ? 'seqsvr.key_hash' : 'seqsvr.uid_hash']: hashOf(target) });
     return this.#tracing.during(span, work);
   }
 }
 
-/** Keeps uids out of traces while a known uid remains searchable. The hash does not resist brute force. */
-function hashOf(uid: Uid): string {
-  return createHash('sha256').update(String(uid)).digest('hex').slice(0, 16);
+/** Keeps uids and keys out of traces while a known one remains searchable. The hash does not resist brute force. */
+function hashOf(target: Target): string {
+  return createHash('sha256').update(String(target)).digest('hex').slice(0, 16);
 }

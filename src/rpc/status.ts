@@ -90,7 +90,10 @@ export function errorFromWire(error: ServiceError, endpoint: string): SeqError {
 
 /** Strips the boilerplate that grpc-js puts around a connection error, and explains a failed HTTP/2 handshake. */
 function plainDetails(details: string): string {
-  return details.replace(/^No connection established\. Last error: (?:Error: )?/, '').replace(/\.? *Resolution note: *$/, '').replace(/^Protocol error \([^)]*\)$/, NOT_GRPC);
+  return details
+    .replace(/^No connection established\. Last error: (?:Error: )?/, '')
+    .replace(/\.? *Resolution note: *$/, '')
+    .replace(/^Protocol error \([^)]*\)$/, NOT_GRPC);
 }
 
 /** grpc-js reports a failed write as INTERNAL. It maps only ECONNRESET and ETIMEDOUT to UNAVAILABLE. */

@@ -1,4 +1,4 @@
-import { messageOf, SeqError } from '../../base/errors.js';
+import { messageOf, SeqError, show } from '../../base/errors.js';
 import { toBigInt } from '../../base/uint64.js';
 import { splitAddress } from '../../model/address.js';
 import type { SectionId } from '../../model/ids.js';
@@ -6,6 +6,7 @@ import type { RoutingDelta } from '../../model/routing-delta.js';
 import type { RoutingTable } from '../../model/routing.js';
 import type { SetMap } from '../../model/sets.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
+import { RESULT_KIND } from '../../rpc/codec/exchange.js';
 import { deltaFromWire, tableFromWire } from '../../rpc/codec/model.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import { errorFromDetail } from '../../rpc/status.js';
@@ -43,6 +44,8 @@ interface RoutingUpdate {
 /** Validates the answers of one set against earlier answers, and applies the routing updates in its replies. */
 export class ReplyValidator {
   readonly #watermarks = new HighWatermarks();
+  /** The numbers of key slots. The epochs of their sections are in `#watermarks`. */
+  readonly #keyWatermarks = new HighWatermarks();
   readonly #cache: RoutingCache;
   readonly #events: AttemptEvents;
   readonly #orderChecker: OrderChecker | undefined;
@@ -67,11 +70,11 @@ export class ReplyValidator {
   }
 
   /** Returns the reply handler for a stream to `address`. */
-  handlerFor(address: string): ReplyHandler {
-    const orderChecker = this.#orderChecker;
+  handlerFor(address: string, hasKeys = false): ReplyHandler {
+    const orderChecker = hasKeys ? this.#orderChecker?.forKeys() : this.#orderChecker;
     const stats = this.#stats;
     return {
-      watermarks: this.#watermarks,
+      watermarks: hasKeys ? this.#keyWatermarks : this.#watermarks,
       versions: () => this.versions(),
       returnCount: () => orderChecker?.returnCount ?? 0,
       onReply: (reply, receivedAtMs) => {
@@ -82,7 +85,7 @@ export class ReplyValidator {
       validate: (answer) => {
         const error = this.validate(answer);
         // `current` allocates nothing, and an answer that violates the protocol holds no valid number.
-        if (answer.count > 0 && error?.code !== 'PROTOCOL') orderChecker?.check(answer, address, error === undefined);
+        if (answer.count > 0 && error?.code !== 'PROTOCOL' && answer.mayBeOld !== true) orderChecker?.check(answer, address, error === undefined);
         return error === undefined ? undefined : atAddress(error, address);
       },
       refusal: (detail) => this.#recordError(address, errorFromDetail(detail)),
@@ -108,21 +111,24 @@ export class ReplyValidator {
    * which shows in an outdated epoch or in a number that is not above the floor. The rejected numbers become a gap.
    */
   validate(answer: Answer): SeqError | undefined {
-    const { uidLow, uidHigh, floorLow, floorHigh, count, low, high, epoch } = answer;
+    const { uidLow, uidHigh, floorLow, floorHigh, count, low, high, epoch, key, detail } = answer;
     if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0))
       return protocolError(`an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`);
-    const section = this.#cache.sectionAt(uidLow, uidHigh);
+    if (detail?.kind === RESULT_KIND.stable && detail.stable > toBigInt(low, high))
+      return protocolError(`the stable number ${detail.stable} is above the latest, ${toBigInt(low, high)}`);
+    const section = key === undefined ? this.#cache.sectionAt(uidLow, uidHigh) : this.#cache.sectionOfSlot(uidLow, uidHigh);
     const isCurrent = section < 0 || this.#watermarks.recordEpoch(section as SectionId, epoch);
     const isSame = high === floorHigh && low === floorLow;
     // `current` may return the floor itself.
-    const isAbove = high > floorHigh || (high === floorHigh && low > floorLow) || (isSame && count === 0);
+    const isAbove = high > floorHigh || (high === floorHigh && low > floorLow) || (isSame && count === 0) || answer.mayBeOld === true;
     if (!isCurrent || !isAbove) {
-      const uid = toBigInt(uidLow, uidHigh);
+      const counter = key === undefined ? `uid ${toBigInt(uidLow, uidHigh)}` : `key ${show(key)}`;
       const why = isAbove ? '' : ' and not above what was seen';
-      return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for uid ${uid} it is in epoch ${epoch}${why}`, { definite: false });
+      return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for ${counter} it is in epoch ${epoch}${why}`, { definite: false });
     }
+    const watermarks = key === undefined ? this.#watermarks : this.#keyWatermarks;
     // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
-    if (answer.isExact || count > 0) this.#watermarks.recordSeq(uidLow, uidHigh, answer.lastLow, answer.lastHigh);
+    if (answer.isExact || count > 0) watermarks.recordSeq(uidLow, uidHigh, answer.lastLow, answer.lastHigh);
     return undefined;
   }
 

@@ -1,10 +1,13 @@
+import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
-import { contains } from '../../model/geometry.js';
-import type { Uid } from '../../model/ids.js';
+import { contains, outsideRangeError } from '../../model/geometry.js';
+import { toUid, type Uid } from '../../model/ids.js';
+import { keysNotServedError } from '../../model/keys.js';
 import type { RoutingTable } from '../../model/routing.js';
-import { NO_SETS, type SetEntry, type SetMap, setOf } from '../../model/sets.js';
+import { keySetOf, NO_SETS, type SetEntry, type SetMap, setOf } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
+import type { Channel } from '../../rpc/client/channel.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { busyError, closedError } from '../errors.js';
 import { type ClientStats, InFlightCounter } from '../metrics.js';
@@ -13,7 +16,7 @@ import type { OrderChecker } from '../order-checker.js';
 import { type CallScope, ensureTable, retry, type CallDependencies } from '../retry.js';
 import { Attempts } from '../transport/attempt.js';
 import { RouteRefresh } from './route-refresh.js';
-import { NodeHealth, RoutingCache } from './table.js';
+import { NodeHealth, RoutingCache, type Target } from './table.js';
 
 /** The minimum interval between fetches of the set map that uids outside all known sets may trigger. */
 const MAP_REFRESH_EVERY_MS = 1_000;
@@ -42,6 +45,8 @@ export class SetConnections {
   readonly home: SetConnection;
   readonly #others = new Map<string, SetConnection>();
   #map: SetMap = NO_SETS;
+  /** The set that counts keys, or `undefined` without a set map. */
+  #keySet: SetEntry | undefined;
   #refreshedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(config: ClientConfig, events: Omit<SetEvents, 'onSets'>, observers: Observers) {
@@ -61,25 +66,50 @@ export class SetConnections {
   }
 
   /**
-   * Returns the connection to the uid's set, fetching the table and the set map if necessary. Throws INVALID_ARGUMENT
-   * if the uid is in no set, or the error of ensureTable() if the home set is unreachable.
+   * Returns the connection to the counter's set, fetching tables and the set map if necessary. Throws INVALID_ARGUMENT
+   * if no set has the counter, or the error of ensureTable() if the home set is unreachable.
    */
-  async connectionFor(uid: Uid, scope: CallScope): Promise<SetConnection> {
-    const known = this.find(uid);
+  async connectionFor(target: Target, scope: CallScope): Promise<SetConnection> {
+    const known = this.find(target);
     if (known !== undefined) return known;
     await retry(this.home.deps, scope, () => ensureTable(this.home.deps, scope));
-    const found = this.find(uid);
+    const found = this.find(target);
     if (found !== undefined) return found;
+    if (typeof target === 'string') return this.#fetchKeySlots(scope);
     await this.#refreshMap(scope);
-    return this.find(uid) ?? this.#rejectUid(uid);
+    return this.find(target) ?? this.#rejectUid(target);
   }
 
-  /** Returns the connection to the uid's set, or `undefined` if no known set contains the uid. */
-  find(uid: Uid): SetConnection | undefined {
+  /** Returns the connection to the counter's set, or `undefined` if no set is known to have the counter. */
+  find(target: Target): SetConnection | undefined {
+    if (typeof target === 'string') {
+      const connection = this.#keyConnection();
+      return connection.cache.hasKeys ? connection : undefined;
+    }
     const { table } = this.home.cache;
-    if (table !== undefined && contains(table.geometry, uid)) return this.home;
-    const entry = setOf(this.#map, uid);
+    if (table !== undefined && contains(table.geometry, target)) return this.home;
+    const entry = setOf(this.#map, target);
     return entry === undefined ? undefined : this.#connectTo(entry);
+  }
+
+  /** The set map decides which set counts keys, even if the table of another set has slots too. */
+  #keyConnection(): SetConnection {
+    return (this.#keySet && this.find(toUid(this.#keySet.firstUid))) ?? this.home;
+  }
+
+  /** Fetches the table once more before it rejects a key, because an operator may just have enabled keys. */
+  async #fetchKeySlots(scope: CallScope): Promise<SetConnection> {
+    const connection = this.#keyConnection();
+    const { deps, cache } = connection;
+    await retry(deps, scope, async () => {
+      const error = (await scope.wait(deps.route.refresh())) ?? scope.stopError?.with({ definite: true });
+      if (error !== undefined) throw error;
+    });
+    // The reply may have brought the first set map.
+    if (connection !== this.#keyConnection()) return this.#fetchKeySlots(scope);
+    assert(cache.table !== undefined, 'a successful fetch leaves a table');
+    if (!cache.hasKeys) throw keysNotServedError(cache.table);
+    return connection;
   }
 
   close(): void {
@@ -89,11 +119,11 @@ export class SetConnections {
   #rejectUid(uid: Uid): never {
     const { table } = this.home.cache;
     const sets = this.#map.sets.map(({ name, firstUid, lastUid }) => `${name} [${firstUid}, ${lastUid}]`);
-    if (sets.length > 0) throw new SeqError('INVALID_ARGUMENT', `uid must be in one of the sets, ${sets.slice(0, 10).join(', ')}, got ${uid}`);
     // With a single set, use the same message as the server.
+    if (sets.length === 0 && table !== undefined) throw outsideRangeError(table.geometry, uid);
     throw new SeqError(
       'INVALID_ARGUMENT',
-      `uid must be in this cluster's range [${table?.geometry.firstUid}, ${table?.geometry.lastUid}], got ${uid}`,
+      `uid must be in one of the sets, ${sets.slice(0, 10).join(', ')}, got ${uid}; any other id can be a key: use key() in the client, or --key`,
     );
   }
 
@@ -129,6 +159,7 @@ export class SetConnections {
   /** Accepts a newer map from any set. Uid ranges never change, so existing connections only need the new seeds. */
   #onSets(sets: SetMap): void {
     if (sets.version <= this.#map.version) return;
+    this.#keySet = keySetOf(sets);
     this.#map = sets;
     for (const { name, seeds } of sets.sets) {
       const connection = this.#others.get(name);
@@ -170,7 +201,12 @@ export class SetConnection {
     this.cache = new RoutingCache(options.cluster);
     this.health = new NodeHealth((address, error) => options.events.onEndpoint(address, error));
     // Every pending call has a timer, which keeps the process alive. Idle connections must not.
-    this.#pool = new ChannelPool({ clock, wire, isUnref: true, targetAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }) });
+    this.#pool = new ChannelPool({
+      clock,
+      wire,
+      isUnref: true,
+      targetAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }),
+    });
     const events = {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
       onSets: (sets: SetMap) => options.events.onSets(sets),
@@ -202,6 +238,11 @@ export class SetConnection {
   get underWay(): UnderWay {
     const setUids = { setCalls: this.calls.count, routeFetches: Number(this.#route.isRunning) };
     return sumUnderWay([setUids, this.attempts.underWay, this.#pool.underWay]);
+  }
+
+  /** Throws CLOSED once the connection is closed. */
+  channelTo(address: string): Channel {
+    return this.#pool.to(address);
   }
 
   /** Runs a call within the set's in-flight limit. Throws RESOURCE_EXHAUSTED if the limit is reached. */

@@ -1,11 +1,28 @@
-import { SeqError } from '../../base/errors.js';
+import { assert } from '../../base/assert.js';
+import { SeqError, show } from '../../base/errors.js';
 import { toBigInt } from '../../base/uint64.js';
-import { contains, type NumericGeometry, toNumericGeometry, isSameGeometry, locate, offsetIn, showGeometry } from '../../model/geometry.js';
+import {
+  contains,
+  type NumericGeometry,
+  toNumericGeometry,
+  isSameGeometry,
+  locate,
+  offsetIn,
+  sectionCountOf,
+  showGeometry,
+} from '../../model/geometry.js';
 import { type SectionId, toUid, type Uid } from '../../model/ids.js';
+import { isSameKeySlots, KEY_BYTES_MAX, keySlotOf, type KeySlots, keysNotServedError, servedKeySlotsOf } from '../../model/keys.js';
 import { patchTable, type RoutingDelta } from '../../model/routing-delta.js';
 import { type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { isSameCluster, misdirected } from '../../rpc/misdirected.js';
+
+/** Names a counter: a parsed uid, which is always a bigint, or a validated key. */
+export type Target = Uid | string;
+
+/** Holds a key while it is hashed. */
+const KEY_BYTES = Buffer.alloc(KEY_BYTES_MAX);
 
 /** Holds the newest routing table received so far. Invariant: the version never decreases. */
 export class RoutingCache {
@@ -14,6 +31,10 @@ export class RoutingCache {
   #index: RoutingIndex | undefined;
   /** The geometry of a set never changes. */
   #grid: NumericGeometry | undefined;
+  /** `undefined` if the set serves no keys. */
+  #keySlots: KeySlots | undefined;
+  #firstKeySection = 0;
+  #keySlotsVersion = 0;
 
   /** `clusterId` is the expected cluster, if it is known in advance. */
   constructor(clusterId?: string) {
@@ -34,17 +55,49 @@ export class RoutingCache {
     return this.#index?.table.version ?? NO_VERSION;
   }
 
-  /**
-   * Returns the address of the uid's owner, or `undefined` if there is no table or no owner. Throws INVALID_ARGUMENT if
-   * the table shows that the uid is outside the set.
-   */
-  pick(uid: Uid): string | undefined {
-    return this.ownerOf(uid)?.alloc?.address;
+  get hasKeys(): boolean {
+    return this.#keySlots !== undefined;
   }
 
-  /** Returns the table's entry for the uid, or `undefined` if there is no table. Throws like pick(). */
-  ownerOf(uid: Uid): Owner | undefined {
-    return this.#index?.ownerOf(locate(this.#index.table.geometry, uid).section);
+  /**
+   * Counts the changes of the key slots. A cluster that is restored from a snapshot without slots gets a new hash, so a
+   * slot identifies a counter only together with this number.
+   */
+  get keySlotsVersion(): number {
+    return this.#keySlotsVersion;
+  }
+
+  /**
+   * Returns the address of the counter's owner, or `undefined` if there is no table or no owner. Throws
+   * INVALID_ARGUMENT if the table shows that a uid is outside the set, or that the set serves no keys.
+   */
+  pick(target: Target): string | undefined {
+    return this.ownerOf(target)?.alloc?.address;
+  }
+
+  /** Returns the table's entry for the counter, or `undefined` if there is no table. Throws like pick(). */
+  ownerOf(target: Target): Owner | undefined {
+    if (this.#index === undefined) return undefined;
+    if (typeof target === 'string') return this.ownerOfSlot(this.slotOf(target), this.#keySlotsVersion);
+    return this.#index.ownerOf(locate(this.#index.table.geometry, target).section);
+  }
+
+  /** Hashes a key, only to route and check calls. Needs a table. Throws INVALID_ARGUMENT if the set serves no keys. */
+  slotOf(key: string): number {
+    assert(this.#index !== undefined, 'a key is hashed only after a table has arrived');
+    if (this.#keySlots === undefined) throw keysNotServedError(this.#index.table);
+    return keySlotOf(this.#keySlots, KEY_BYTES, 0, KEY_BYTES.write(key));
+  }
+
+  /** Returns the section of a key slot, or -1 if the slot was computed under another keySlotsVersion. */
+  sectionOfSlot(slot: number, version: number): number {
+    if (this.#keySlots === undefined || version !== this.#keySlotsVersion) return -1;
+    return this.#firstKeySection + Math.floor(slot / this.#keySlots.slotsPerSection);
+  }
+
+  ownerOfSlot(slot: number, version: number): Owner | undefined {
+    const section = this.sectionOfSlot(slot, version);
+    return section < 0 ? undefined : this.#index?.ownerOf(section as SectionId);
   }
 
   /** Looks up a uid given as 32-bit halves. Returns `undefined` if there is no table or the uid is outside the set. */
@@ -91,10 +144,22 @@ export class RoutingCache {
         );
       }
     }
+    this.#applyKeySlots(table);
     this.#index = new RoutingIndex(table);
     this.#grid ??= toNumericGeometry(table.geometry);
     this.#clusterId = table.clusterId ?? this.#clusterId;
     return true;
+  }
+
+  /** Throws PROTOCOL if the hash changes within a generation, because every key would move to another counter. */
+  #applyKeySlots(table: RoutingTable): void {
+    const slots = servedKeySlotsOf(table);
+    if (isSameKeySlots(this.#keySlots, slots)) return;
+    if (this.#keySlots !== undefined && slots !== undefined && table.version.generation === this.version.generation)
+      throw new SeqError('PROTOCOL', 'a table of another cluster: its key slots differ from those in use');
+    this.#keySlots = slots;
+    this.#keySlotsVersion += 1;
+    this.#firstKeySection = sectionCountOf(table.geometry);
   }
 
   /**
@@ -128,6 +193,11 @@ export class RoutingCache {
     const { table } = this;
     return table === undefined ? [] : [...table.allocs, ...table.stores].map(({ address }) => address);
   }
+}
+
+/** Names a counter in a message. */
+export function showTarget(target: Target): string {
+  return typeof target === 'string' ? `key ${show(target)}` : `uid ${target}`;
 }
 
 /** Tracks which of a set's nodes failed their last request. */

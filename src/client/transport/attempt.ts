@@ -1,10 +1,12 @@
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { type Span, Tracing } from '../../base/tracing.js';
-import { toBigInt, highOf, lowOf } from '../../base/uint64.js';
+import { highOf, lowOf, type Uint64Parts } from '../../base/uint64.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
-import type { Seq, Uid } from '../../model/ids.js';
+import type { Seq } from '../../model/ids.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
+import { stableAfterMsOf } from '../../model/stable.js';
+import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallOptions, Channel } from '../../rpc/client/channel.js';
 import { seqFromWire, setMapFromWire, versionToWire } from '../../rpc/codec/model.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
@@ -13,8 +15,8 @@ import { protocolError } from '../errors.js';
 import type { ClientStats } from '../metrics.js';
 import type { OrderChecker } from '../order-checker.js';
 import { type AttemptEvents, ReplyValidator } from '../routing/reply-validator.js';
-import type { RoutingCache } from '../routing/table.js';
-import { type AttemptScope, BatchOps, SingleOp } from './operations.js';
+import type { RoutingCache, Target } from '../routing/table.js';
+import { type AttemptScope, BatchOps, type Located, type Operation, SingleOp } from './operations.js';
 import { OperationStream } from './stream.js';
 
 export interface SeqRange {
@@ -27,9 +29,28 @@ export interface SeqRange {
 export interface CurrentSeq {
   /** The last allocated number, or 0n if there is none. */
   readonly seq: bigint;
-  /** False if `seq` is only an upper bound, because nothing was allocated since the section changed owner. */
+  /** False if `seq` is only an upper bound: for a key, or if nothing was allocated since the section changed owner. */
   readonly exact: boolean;
 }
+
+/** What the owner of a counter knows about the records that may still appear. */
+export interface Stability {
+  /** No record at or below this number can still appear. Absent if the owner does not know yet. */
+  readonly stable?: bigint;
+  /** No higher number has been allocated. It may be an upper bound that no record has. */
+  readonly latest: bigint;
+  /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
+  readonly latestStableInMs: number;
+}
+
+/** The counter and the conditions of a single operation. */
+interface Request {
+  readonly target: Target;
+  readonly floor?: bigint;
+  readonly strict?: boolean;
+}
+
+const CURRENT: Operation<CurrentSeq> = { count: 0, intent: undefined, read: (seq, exact) => ({ seq, exact }) };
 
 /** What Attempts needs of a ChannelPool. */
 export interface Channels {
@@ -52,6 +73,9 @@ export class Attempts {
   readonly #tracing = Tracing.find();
   /** Streams by address. STRICT calls are slower and use separate streams so that they do not delay the others. */
   readonly #streams = { plain: new Map<string, OperationStream>(), strict: new Map<string, OperationStream>() };
+  /** Keys have streams of their own, because a frame has uids or keys. */
+  readonly #keyStreams = { plain: new Map<string, OperationStream>(), strict: new Map<string, OperationStream>() };
+  readonly #allStreams = [...Object.values(this.#streams), ...Object.values(this.#keyStreams)];
 
   /** `setsVersion` returns the version of the client's set map, or 0 if it has none. */
   constructor(options: {
@@ -72,44 +96,62 @@ export class Attempts {
     this.#validator = new ReplyValidator({ ...options, onMoved: () => this.#redirectQueued() });
   }
 
-  async next(
-    address: string,
-    { uid, count, floor = 0n, strict = false }: { readonly uid: Uid; readonly count: number; readonly floor?: bigint; readonly strict?: boolean },
-    scope: AttemptScope,
-  ): Promise<SeqRange> {
-    const first = await new SingleOp({ address, uid, count, floor, scope, span: this.#spanOf(address, uid, scope) }).sendOn(
-      this.streamTo(address, strict),
-    );
-    const from = toBigInt(first.low, first.high);
-    return { first: from, last: from + BigInt(count - 1) };
+  /** The validator of the set, which Watch streams report to as well. */
+  get validator(): Pick<ReplyValidator, 'versions' | 'tryApplyRouting' | 'recordFailure'> {
+    return this.#validator;
   }
 
-  /** Returns one result per uid, in input order. */
-  nextMany(address: string, uids: readonly Uid[], scope: AttemptScope, strict = false): Promise<(Seq | SeqError)[]> {
-    return new BatchOps({ address, uids, scope, span: this.#spanOf(address, uids[0], scope) }).sendOn(this.streamTo(address, strict));
+  async run<Value>(
+    address: string,
+    { target, floor = 0n, strict = false }: Request,
+    operation: Operation<Value>,
+    scope: AttemptScope,
+  ): Promise<Value> {
+    const counter = this.#locate(target);
+    const op = new SingleOp({ address, counter, operation, floor, scope, span: this.#spanOf(address, counter, scope) });
+    return op.sendOn(this.streamTo(address, strict, counter.key !== undefined));
   }
 
-  async current(
-    address: string,
-    { uid, floor = 0n, strict = false }: { readonly uid: Uid; readonly floor?: bigint; readonly strict?: boolean },
-    scope: AttemptScope,
-  ): Promise<CurrentSeq> {
-    const last = await new SingleOp({ address, uid, count: 0, floor, scope, span: this.#spanOf(address, uid, scope) }).sendOn(
-      this.streamTo(address, strict),
-    );
-    return { seq: toBigInt(last.low, last.high), exact: last.isExact };
+  next(address: string, request: Request & { readonly count: number }, scope: AttemptScope): Promise<SeqRange> {
+    const { count } = request;
+    return this.run(address, request, { count, intent: undefined, read: (first) => ({ first, last: first + BigInt(count - 1) }) }, scope);
+  }
+
+  /** Returns one result per counter, in input order. The counters are all uids or all keys. */
+  async nextMany(address: string, targets: readonly Target[], scope: AttemptScope, strict = false): Promise<(Seq | SeqError)[]> {
+    const counters = targets.map((target) => this.#locate(target));
+    const ops = new BatchOps({ address, counters, scope, span: this.#spanOf(address, counters[0], scope) });
+    return ops.sendOn(this.streamTo(address, strict, typeof targets[0] === 'string'));
+  }
+
+  current(address: string, request: Request, scope: AttemptScope): Promise<CurrentSeq> {
+    return this.run(address, request, CURRENT, scope);
+  }
+
+  stability(address: string, request: Request, scope: AttemptScope): Promise<Stability> {
+    const read: Operation<Stability>['read'] = (latest, _isExact, detail) => {
+      if (detail?.kind === RESULT_KIND.stable) return { stable: detail.stable, latest, latestStableInMs: detail.durationMs };
+      if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs };
+      // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
+      return { latest, latestStableInMs: stableAfterMsOf(this.#cache.table ?? {}) };
+    };
+    return this.run(address, request, { count: 0, intent: { kind: OP_KIND.stable, id: '', mayBeKnown: false }, read }, scope);
   }
 
   /** Advances the counter to at least `to` and returns its value. */
-  async advance(address: string, { uid, to }: { readonly uid: Uid; readonly to: bigint }, scope: AttemptScope): Promise<bigint> {
+  async advance(address: string, { target, to }: { readonly target: Target; readonly to: bigint }, scope: AttemptScope): Promise<bigint> {
     if (scope.stopError !== undefined) throw scope.stopError.with({ definite: true });
+    const { low: uidLow, high: uidHigh, key } = this.#locate(target);
     return this.#callUnary(address, async () => {
-      const reply = await this.#pool.to(address).call(SeqService.advance, { uid, to, ...this.#versions() }, scope.attempt());
+      const channel = this.#pool.to(address);
+      const reply = await (typeof target === 'string'
+        ? channel.call(SeqService.advanceKey, { key: target, to, ...this.#versions() }, scope.attempt())
+        : channel.call(SeqService.advance, { uid: target, to, ...this.#versions() }, scope.attempt()));
       this.#validator.tryApplyRouting(address, reply);
       const seq = seqFromWire(reply.seq);
       if (seq < to) throw protocolError(`the counter is at ${seq} after advancing to ${to}`);
       const [low, high] = [lowOf(seq), highOf(seq)];
-      const request = { uidLow: lowOf(uid), uidHigh: highOf(uid), floorLow: 0, floorHigh: 0, count: 0, isExact: true, returnedBefore: 0 };
+      const request = { uidLow, uidHigh, key, floorLow: 0, floorHigh: 0, count: 0, isExact: true, returnedBefore: 0 };
       const error = this.#validator.validate({ ...request, low, high, lastLow: low, lastHigh: high, epoch: Number(reply.epoch) });
       if (error !== undefined) throw error;
       return seq;
@@ -128,15 +170,17 @@ export class Attempts {
   }
 
   /** Returns the stream to an address, creating it if necessary. */
-  streamTo(address: string, strict: boolean): OperationStream {
-    const streams = strict ? this.#streams.strict : this.#streams.plain;
+  streamTo(address: string, strict: boolean, hasKeys = false): OperationStream {
+    const both = hasKeys ? this.#keyStreams : this.#streams;
+    const streams = strict ? both.strict : both.plain;
     let stream = streams.get(address);
     if (stream === undefined) {
       stream = new OperationStream({
         channel: () => this.#pool.to(address),
         clock: this.#clock,
-        handler: this.#validator.handlerFor(address),
+        handler: this.#validator.handlerFor(address, hasKeys),
         strict,
+        hasKeys,
       });
       streams.set(address, stream);
     }
@@ -145,7 +189,7 @@ export class Attempts {
 
   /** Retires the streams to all other addresses. */
   keepOnly(inUse: ReadonlySet<string>): void {
-    for (const streams of [this.#streams.plain, this.#streams.strict]) {
+    for (const streams of this.#allStreams) {
       for (const [address, stream] of streams) {
         if (inUse.has(address)) continue;
         streams.delete(address);
@@ -155,19 +199,26 @@ export class Attempts {
   }
 
   get underWay(): UnderWay {
-    return sumUnderWay([...this.#streams.plain.values(), ...this.#streams.strict.values()].map((stream) => stream.underWay));
+    return sumUnderWay(this.#allStreams.flatMap((streams) => [...streams.values()]).map((stream) => stream.underWay));
   }
 
   close(error: SeqError): void {
-    for (const streams of [this.#streams.plain, this.#streams.strict]) for (const stream of streams.values()) stream.close(error);
+    for (const streams of this.#allStreams) for (const stream of streams.values()) stream.close(error);
+  }
+
+  /** Throws INVALID_ARGUMENT for a key unless the table has key slots, so that no older node is ever sent a key. */
+  #locate(target: Target): Located {
+    if (typeof target === 'string') return { low: this.#cache.slotOf(target), high: this.#cache.keySlotsVersion, key: target };
+    return { low: lowOf(target), high: highOf(target), key: undefined };
   }
 
   /** Starts a span for an attempt if its call belongs to a sampled trace. */
-  #spanOf(address: string, uid: Uid | undefined, scope: AttemptScope): Span | undefined {
+  #spanOf(address: string, counter: Located | undefined, scope: AttemptScope): Span | undefined {
     const span = this.#tracing?.child('client.attempt', { kind: 'client' });
-    if (span === undefined || uid === undefined) return undefined;
+    if (span === undefined || counter === undefined) return undefined;
     scope.attemptCount = (scope.attemptCount ?? 0) + 1;
-    const section = this.#cache.sectionAt(lowOf(uid), highOf(uid));
+    const { low, high, key } = counter;
+    const section = key === undefined ? this.#cache.sectionAt(low, high) : this.#cache.sectionOfSlot(low, high);
     span.set({ 'server.address': address, 'seqsvr.attempt': scope.attemptCount, 'seqsvr.section': section });
     return span;
   }
@@ -185,16 +236,16 @@ export class Attempts {
 
   /** Redirects queued operations whose section has a different owner in the new table. */
   #redirectQueued(): void {
-    for (const streams of [this.#streams.plain, this.#streams.strict]) {
+    for (const streams of this.#allStreams) {
       for (const [address, stream] of streams) {
-        if (stream.isWaiting) stream.failQueued((uidLow, uidHigh) => this.#movedFrom(address, uidLow, uidHigh));
+        if (stream.isWaiting) stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
       }
     }
   }
 
-  /** Returns NOT_OWNER if `address` no longer owns the uid. */
-  #movedFrom(address: string, uidLow: number, uidHigh: number): SeqError | undefined {
-    const owner = this.#cache.ownerAt(uidLow, uidHigh)?.alloc;
+  /** Returns NOT_OWNER if `address` no longer owns the counter. */
+  #movedFrom(address: string, { low, high }: Uint64Parts, isKey: boolean): SeqError | undefined {
+    const owner = (isKey ? this.#cache.ownerOfSlot(low, high) : this.#cache.ownerAt(low, high))?.alloc;
     if (owner?.address === address) return undefined;
     return new SeqError('NOT_OWNER', `${address} lost the section while the call was queued`, { ...optional('redirect', owner) });
   }

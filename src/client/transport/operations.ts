@@ -1,9 +1,9 @@
 import { SeqError } from '../../base/errors.js';
 import type { Span } from '../../base/tracing.js';
 import { toBigInt, type Uint64Parts, highOf, lowOf } from '../../base/uint64.js';
-import type { Seq, Uid } from '../../model/ids.js';
+import type { Seq } from '../../model/ids.js';
 import type { CallScope } from '../retry.js';
-import type { Ops } from './frame.js';
+import type { AnswerDetail, Intent, Ops } from './frame.js';
 import type { OperationStream } from './stream.js';
 
 /** What an attempt needs from its call. It is read at send time, because the attempt may be queued first. */
@@ -12,11 +12,18 @@ export type AttemptScope = Pick<CallScope, 'stopError' | 'signal' | 'attempt'> &
   attemptCount?: number;
 };
 
-/** The result of one operation, as 32-bit halves. */
-interface OpResult {
-  readonly low: number;
-  readonly high: number;
-  readonly isExact: boolean;
+/** One operation on a counter, and how to interpret its answer. */
+export interface Operation<Value> {
+  /** How many consecutive numbers to allocate; 0 allocates none. */
+  readonly count: number;
+  readonly intent: Intent | undefined;
+  /** Builds the result from a validated answer. Never throws. */
+  readonly read: (seq: bigint, isExact: boolean, detail: AnswerDetail | undefined) => Value;
+}
+
+/** How frames identify a counter: by the halves of a uid, or by a key with its slot (see Ops.key). */
+export interface Located extends Uint64Parts {
+  readonly key: string | undefined;
 }
 
 interface OpsOptions {
@@ -65,7 +72,7 @@ abstract class ScopedOps<Value> implements Ops {
   abstract uidLow(index: number): number;
   abstract uidHigh(index: number): number;
   abstract count(index: number): number;
-  abstract answered(index: number, low: number, high: number, isExact: boolean): void;
+  abstract answered(index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void;
   abstract failed(index: number, error: SeqError): void;
 
   sent(): void {
@@ -105,37 +112,41 @@ abstract class ScopedOps<Value> implements Ops {
   }
 }
 
-/** A single `next`, `nextRange` or `current` operation. */
-export class SingleOp extends ScopedOps<OpResult> {
+/** A single operation of any kind. */
+export class SingleOp<Value> extends ScopedOps<Value> {
   readonly size = 1;
   readonly floor: Uint64Parts | undefined;
-  readonly #low: number;
-  readonly #high: number;
-  readonly #count: number;
+  readonly intent: Intent | undefined;
+  readonly #counter: Located;
+  readonly #operation: Operation<Value>;
 
-  /** A `count` of 0 reads the last allocated number. A `floor` of 0 means no floor. */
-  constructor(options: OpsOptions & { readonly uid: Uid; readonly count: number; readonly floor: bigint }) {
+  /** A `floor` of 0 means no floor. */
+  constructor(options: OpsOptions & { readonly counter: Located; readonly operation: Operation<Value>; readonly floor: bigint }) {
     super(options);
     this.floor = options.floor === 0n ? undefined : { low: lowOf(options.floor), high: highOf(options.floor) };
-    this.#low = lowOf(options.uid);
-    this.#high = highOf(options.uid);
-    this.#count = options.count;
+    this.intent = options.operation.intent;
+    this.#counter = options.counter;
+    this.#operation = options.operation;
+  }
+
+  key(): string | undefined {
+    return this.#counter.key;
   }
 
   uidLow(): number {
-    return this.#low;
+    return this.#counter.low;
   }
 
   uidHigh(): number {
-    return this.#high;
+    return this.#counter.high;
   }
 
   count(): number {
-    return this.#count;
+    return this.#operation.count;
   }
 
-  answered(_index: number, low: number, high: number, isExact: boolean): void {
-    this.resolve({ low, high, isExact });
+  answered(_index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void {
+    this.resolve(this.#operation.read(toBigInt(low, high), isExact, detail));
   }
 
   failed(_index: number, error: SeqError): void {
@@ -143,28 +154,32 @@ export class SingleOp extends ScopedOps<OpResult> {
   }
 }
 
-/** Allocates one number for each uid. Each result is a number or an error. */
+/** Allocates one number for each counter. Each result is a number or an error. */
 export class BatchOps extends ScopedOps<(Seq | SeqError)[]> {
-  readonly #uids: readonly Uid[];
+  readonly #counters: readonly Located[];
   readonly #items: (Seq | SeqError)[] = [];
   #pendingCount: number;
 
-  constructor(options: OpsOptions & { readonly uids: readonly Uid[] }) {
+  constructor(options: OpsOptions & { readonly counters: readonly Located[] }) {
     super(options);
-    this.#uids = options.uids;
-    this.#pendingCount = options.uids.length;
+    this.#counters = options.counters;
+    this.#pendingCount = options.counters.length;
   }
 
   get size(): number {
-    return this.#uids.length;
+    return this.#counters.length;
+  }
+
+  key(index: number): string | undefined {
+    return this.#counters[index]?.key;
   }
 
   uidLow(index: number): number {
-    return lowOf(this.#uids[index] ?? 0n);
+    return this.#counters[index]?.low ?? 0;
   }
 
   uidHigh(index: number): number {
-    return highOf(this.#uids[index] ?? 0n);
+    return this.#counters[index]?.high ?? 0;
   }
 
   count(): number {
@@ -184,4 +199,10 @@ export class BatchOps extends ScopedOps<(Seq | SeqError)[]> {
     this.#pendingCount -= 1;
     if (this.#pendingCount === 0) this.resolve(this.#items);
   }
+}
+
+/** Returns the operation to send after an attempt that may have reached an owner. */
+export function repeatOf<Value>(operation: Operation<Value>): Operation<Value> {
+  const { intent } = operation;
+  return intent === undefined || intent.id === '' ? operation : { ...operation, intent: { ...intent, mayBeKnown: true } };
 }

@@ -7,8 +7,8 @@ import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { encodeOpsFrame, exchangeMethod, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
-import { ColumnBuffer } from '../../rpc/codec/protobuf.js';
-import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
+import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
+import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { protocolError } from '../errors.js';
 import { ATTEMPT_MAX_MS } from '../retry.js';
 import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.js';
@@ -29,6 +29,9 @@ const COLUMNS = {
   counts: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
   floors: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
   floorIndexes: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
+  keys: new TextColumnBuffer({ lengthMax: OPS_PER_FRAME_MAX, bytesMax: TEXT_BYTES_PER_FRAME_MAX }),
+  kinds: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
+  reservationIds: new TextColumnBuffer({ lengthMax: OPS_PER_FRAME_MAX, bytesMax: TEXT_BYTES_PER_FRAME_MAX }),
 };
 
 /** Supplies a stream with what the client knows from earlier replies, and processes new ones. */
@@ -48,6 +51,8 @@ interface OperationStreamOptions {
   readonly clock: Clock;
   readonly handler: ReplyHandler;
   readonly strict: boolean;
+  /** Whether the stream carries keys instead of uids. Default false. */
+  readonly hasKeys?: boolean;
 }
 
 /**
@@ -88,6 +93,10 @@ export class OperationStream {
       this.#scheduleFlush();
     }
     return this.#nowMs;
+  }
+
+  get hasKeys(): boolean {
+    return this.#options.hasKeys === true;
   }
 
   /** Whether any operations are queued. */
@@ -154,15 +163,15 @@ export class OperationStream {
   }
 
   #sendFrame(opCountMax: number): void {
-    const { handler, strict } = this.#options;
+    const { handler, strict, hasKeys = false } = this.#options;
     const nowMs = this.turnMs();
-    const frame = this.#freeFrames.pop() ?? new SentFrame();
+    const frame = this.#freeFrames.pop() ?? new SentFrame(hasKeys);
     frame.begin(this.#nextId(), nowMs, nowMs + ATTEMPT_MAX_MS);
     frame.returnedBefore = handler.returnCount();
     const context = { watermarks: handler.watermarks, columns: COLUMNS };
     this.#queue.take(opCountMax, (ops, from, end) => frame.add(ops, from, end, context));
     if (frame.opCount === 0) return void this.#freeFrames.push(frame);
-    const { uids, counts, floors, floorIndexes } = COLUMNS;
+    const { uids, counts, floors, floorIndexes, keys, kinds, reservationIds } = COLUMNS;
     const bytes = encodeOpsFrame({
       id: frame.id,
       ...handler.versions(),
@@ -170,6 +179,9 @@ export class OperationStream {
       timeoutMs: SERVER_TIMEOUT_MS,
       opCount: frame.opCount,
       uids,
+      keys: hasKeys ? keys : undefined,
+      kinds: frame.hasIntents ? kinds : undefined,
+      reservationIds: frame.hasIntents && reservationIds.sizeBytes > 0 ? reservationIds : undefined,
       counts: frame.hasCounts ? counts : undefined,
       floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorIndexes, length: frame.floorCount },
       traceparent: frame.span?.traceparent ?? '',
@@ -309,18 +321,22 @@ class SendQueue {
     this.#opCount += ops.size;
   }
 
-  /** Dequeues up to `opCountMax` operations as ranges [from, end), skipping those whose caller has stopped waiting. */
-  take(opCountMax: number, consume: (ops: Ops, from: number, end: number) => void): void {
+  /**
+   * Dequeues up to `opCountMax` operations as ranges [from, to), skipping those whose caller has stopped waiting.
+   * `consume` returns the end of what it took, which is below `to` if the frame is full.
+   */
+  take(opCountMax: number, consume: (ops: Ops, from: number, to: number) => number): void {
     let left = opCountMax;
     while (left > 0) {
       const ops = this.#waiting[this.#head];
       if (ops === undefined) break;
-      const end = Math.min(ops.size, this.#headOffset + left);
-      this.#opCount -= end - this.#headOffset;
+      const to = Math.min(ops.size, this.#headOffset + left);
+      let end = to;
       if (!ops.isDone) {
-        left -= end - this.#headOffset;
-        consume(ops, this.#headOffset, end);
+        end = consume(ops, this.#headOffset, to);
+        left = end < to ? 0 : left - (end - this.#headOffset);
       }
+      this.#opCount -= end - this.#headOffset;
       this.#headOffset = end;
       if (end === ops.size) this.#shift();
     }
@@ -407,6 +423,10 @@ class OpsSubset implements Ops {
 
   get isDone(): boolean {
     return this.#ops.isDone;
+  }
+
+  key(index: number): string | undefined {
+    return this.#ops.key?.(this.#at(index));
   }
 
   uidLow(index: number): number {

@@ -17,7 +17,12 @@ export class ChannelPool {
   #isClosed = false;
 
   /** `targetAt` returns the cluster and node currently expected at an address. See DialOptions for `isUnref`. */
-  constructor(options: { readonly clock: Clock; readonly wire?: Transport | undefined; readonly targetAt?: (address: string) => CallTarget; readonly isUnref?: boolean }) {
+  constructor(options: {
+    readonly clock: Clock;
+    readonly wire?: Transport | undefined;
+    readonly targetAt?: (address: string) => CallTarget;
+    readonly isUnref?: boolean;
+  }) {
     this.#isUnref = options.isUnref ?? false;
     this.#clock = options.clock;
     this.#transport = options.wire ?? grpcTransport;

@@ -59,6 +59,8 @@ const CHANNEL_OPTIONS: ChannelOptions = {
 /** The payload of a stream's 'error' event. */
 export type StreamError = ServiceError;
 
+export type DuplexStream<Request, Response> = ClientDuplexStream<Request, Response>;
+
 export interface CallOptions {
   /** The timeout of this attempt; at least 1. */
   readonly timeoutMs: number;
@@ -239,7 +241,13 @@ export class GrpcChannel implements Channel {
 
   #dial(): Connection {
     const connectTimeoutMs = this.#silence.timeoutMs(CONNECT_TIMEOUT_MS);
-    return new Connection({ address: this.address, clock: this.#clock, context: this.#security?.identity.context, connectTimeoutMs, isUnref: this.#isUnref });
+    return new Connection({
+      address: this.address,
+      clock: this.#clock,
+      context: this.#security?.identity.context,
+      connectTimeoutMs,
+      isUnref: this.#isUnref,
+    });
   }
 
   #metadata(caller?: Span): Metadata {

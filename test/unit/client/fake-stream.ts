@@ -25,7 +25,20 @@ export class FakeStream extends EventEmitter {
 
   /** A reply as the wire brings it. */
   reply(reply: Partial<OpsReply> & Pick<OpsReply, 'id'>): void {
-    const all = { places: [], epoch: 1n, epochs: [], seqs: [], inexact: [], errors: [], routing: undefined, routingDelta: undefined, ...reply };
+    const all = {
+      places: [],
+      epoch: 1n,
+      epochs: [],
+      seqs: [],
+      inexact: [],
+      errors: [],
+      kinds: [],
+      durationsMs: [],
+      stables: [],
+      routing: undefined,
+      routingDelta: undefined,
+      ...reply,
+    };
     this.emit('data', exchangeMethod.responseDeserialize(Buffer.from(OpsReply.encode(all).finish())));
   }
 

@@ -4,7 +4,7 @@ import { BatchCall } from '../../../src/client/retry-policy.js';
 import { parseUid, type Seq } from '../../../src/model/ids.js';
 import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
 
-const byParity = (uid: bigint): string => (uid % 2n === 0n ? 'even:1' : 'odd:1');
+const byParity = (uid: bigint | string): string => (BigInt(uid) % 2n === 0n ? 'even:1' : 'odd:1');
 
 describe('BatchCall', () => {
   it('groups the uids by owner, repeated ones included, and answers in the order asked', () => {
