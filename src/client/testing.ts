@@ -1,5 +1,4 @@
 import type { EventEmitter } from 'node:events';
-import type { Duplex } from 'node:stream';
 import { unreachable } from '../base/assert.js';
 import { Canceller } from '../base/cancellation.js';
 import { type Clock, every, sleep, systemClock } from '../base/clock.js';
@@ -267,7 +266,7 @@ export class MemorySeqServer {
     return { seq: count === 0 ? this.#lastNotBelow(floor, this.#parse(name)) : this.#allocate(name, count, floor).first };
   }
 
-  #watch(stream: Duplex): void {
+  #watch(stream: EventEmitter & { write(response: wire.WatchCountersResponse): boolean }): void {
     this.#register(stream);
     const stops = new Map<number, () => void>();
     const stopHeartbeats = every(this.#clock, WATCH_HEARTBEAT_EVERY_MS, () => stream.write({ events: [] }));
