@@ -25,7 +25,7 @@ import { LeaseKeeper } from './lease/lease-keeper.js';
 import { SelfFence, OwnershipConfirmer } from './lease/ownership-check.js';
 import { ServingGuard } from './lease/serving-guard.js';
 import { TableWatch } from './lease/table-watch.js';
-import { StabilityTracker } from './readers/stability.js';
+import { type StabilityLimits, StabilityTracker } from './readers/stability.js';
 import { isSuperseded, register, type StorePort } from './registration.js';
 import { RoutingState } from './routing-state.js';
 
@@ -39,6 +39,8 @@ export interface OwnershipOptions {
   readonly renewEveryMs: number;
   /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number;
+  /** Defaults to STABILITY_LIMITS. */
+  readonly stabilityLimits?: StabilityLimits | undefined;
   readonly store: StorePort;
   readonly clock: Clock;
   readonly random: Random;
@@ -62,7 +64,7 @@ export class Ownership {
   readonly incarnation: Incarnation;
   readonly routing: RoutingState;
   readonly sections: OwnedSections;
-  readonly stability = new StabilityTracker();
+  readonly stability: StabilityTracker;
   readonly lease: LeaseKeeper;
   readonly guard: ServingGuard;
   readonly confirmer: OwnershipConfirmer;
@@ -88,6 +90,7 @@ export class Ownership {
     this.#caller = { allocId: id, incarnation: this.incarnation };
     this.routing = new RoutingState({ clock, stopped });
     this.sections = new OwnedSections({ open: (range, section, installed) => this.#open(range, section, installed) });
+    this.stability = new StabilityTracker(options.stabilityLimits);
     this.lease = this.#createLeaseKeeper();
     this.guard = new ServingGuard({
       id,

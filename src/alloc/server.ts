@@ -25,6 +25,7 @@ import type { SavedCounters } from './handoff/handoff.js';
 import { pullOver } from './handoff/service.js';
 import { KnownStoresFile } from './known-stores.js';
 import { AllocNode } from './node.js';
+import type { StabilityLimits } from './readers/stability.js';
 
 /** Time limit for a clean stop to hand off or release all sections. */
 const DRAIN_LIMIT_MS = 20_000;
@@ -58,6 +59,8 @@ export interface AllocServerOptions {
   readonly isStrict?: boolean;
   /** Caller quotas and advance limits. Defaults to no quotas and DEFAULT_ADVANCE_LIMITS. */
   readonly limits?: QuotaLimits & AdvanceLimits;
+  /** Defaults to STABILITY_LIMITS. */
+  readonly stabilityLimits?: StabilityLimits | undefined;
   readonly clock: Clock;
   /** Defaults to gRPC. */
   readonly wire?: Transport | undefined;
@@ -233,6 +236,7 @@ function createNode(
     random,
     observe,
     onFatal,
+    stabilityLimits: options.stabilityLimits,
     pull: pullOver(peers, { allocId: id, incarnation }),
     ...optional('saved', options.saved ?? (dataDir === undefined ? undefined : new CountersFile(dataDir, id))),
     ...optional('limits', options.limits),

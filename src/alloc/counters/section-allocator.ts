@@ -53,7 +53,6 @@ export interface RaiseScheduler {
 export class SectionAllocator {
   readonly section: SectionId;
   readonly epoch: Epoch;
-  readonly isKeySection: boolean;
   readonly #counters: SectionCounters;
   readonly #prealloc: Preallocator;
   readonly #clock: Clock;
@@ -77,10 +76,9 @@ export class SectionAllocator {
   #dueAt: bigint;
 
   constructor(options: AllocatorOptions) {
-    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection = false, clock } = options;
+    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection, clock } = options;
     this.section = options.section;
     this.epoch = options.epoch;
-    this.isKeySection = isKeySection;
     this.#counters = new SectionCounters({ uidCount, base, maxSeq, epoch: this.epoch, installed, isKeySection });
     this.#prealloc = new Preallocator({ raiseBy, aheadMs: raiseAheadMs, trueMax: base, nowMs: clock.nowMs() });
     this.#callRate = new CallRate(clock.nowMs());
@@ -92,6 +90,10 @@ export class SectionAllocator {
   /** The counters for the fast path. Their limit blocks any call that needs the slow path. */
   get hot(): HotCounters {
     return this.#counters.hot;
+  }
+
+  get isKeySection(): boolean {
+    return this.#counters.isKeySection;
   }
 
   get isOpen(): boolean {

@@ -28,6 +28,8 @@ export const STABILITY_LIMITS = {
   plainHoldsMax: 200_000,
 };
 
+export type StabilityLimits = Readonly<typeof STABILITY_LIMITS>;
+
 /** The counters of one section in one epoch. */
 type Source = Pick<SectionAllocator, 'section' | 'epoch' | 'isLost' | 'current'>;
 
@@ -65,7 +67,7 @@ export class StabilityTracker {
   readonly timeline = new Timeline();
   /** The bucket of each counter's last plain number, or a later one. FrameServer writes to it directly. */
   readonly stamps = new Uint32Array(STAMP_MASK + 1);
-  readonly #limits: typeof STABILITY_LIMITS;
+  readonly #limits: StabilityLimits;
   /** Keyed by addressOf(). A track without open reservations may be dropped at any time, because its stamp remains. */
   readonly #tracks = new Map<number, Track>();
   #sweepCursor = this.#tracks.values();

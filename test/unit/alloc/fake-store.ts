@@ -1,7 +1,8 @@
 import type { StorePort } from '../../../src/alloc/registration.js';
-import { SeqError } from '../../../src/base/errors.js';
+import { optional, SeqError } from '../../../src/base/errors.js';
 import { type Geometry, sectionCountOf } from '../../../src/model/geometry.js';
 import type { AllocId, Epoch, SectionId, Seq } from '../../../src/model/ids.js';
+import { keySectionCountOf, type KeySlots } from '../../../src/model/keys.js';
 import type { RoutingTable, StoreEndpoint } from '../../../src/model/routing.js';
 import { NO_SETS } from '../../../src/model/sets.js';
 import type { WindowRange } from '../../../src/model/window.js';
@@ -36,6 +37,8 @@ export class FakeStore implements StorePort {
   readonly geometry: Geometry = { firstUid: 0n, lastUid: 3999n, uidsPerSection: 1000 };
   readonly sections: Section[] = Array.from({ length: 4 }, () => ({ owner: undefined, epoch: 0, base: 0n, maxSeq: 0n, isLeaving: false }));
   raiseBy = 100n;
+  keySlots: KeySlots | undefined;
+  writeTimeoutMs: number | undefined;
   stores: readonly StoreEndpoint[] = [];
   /** The addresses of AllocSvrs that a real client is to reach, by id. */
   readonly addresses = new Map<string, string>();
@@ -69,6 +72,13 @@ export class FakeStore implements StorePort {
     this.version += 1;
   }
 
+  /** Adds unowned key sections and returns their numbers. */
+  addKeySlots(keySlots: KeySlots): number[] {
+    this.keySlots = keySlots;
+    const add = (): number => this.sections.push({ owner: undefined, epoch: 0, base: 0n, maxSeq: 0n, isLeaving: false }) - 1;
+    return Array.from({ length: keySectionCountOf(keySlots) }, add);
+  }
+
   planMove(section: number): void {
     this.sections[section]!.isLeaving = true;
     this.version += 1;
@@ -100,6 +110,8 @@ export class FakeStore implements StorePort {
       geometry: this.geometry,
       allocs: ids.map((id) => ({ id: id as AllocId, address: this.addresses.get(id) ?? `${id}:1`, zone: '' })),
       stores: this.stores,
+      ...optional('keySlots', this.keySlots),
+      ...optional('writeTimeoutMs', this.writeTimeoutMs),
       runs: this.sections.map(({ owner, epoch }) => ({
         sectionCount: 1,
         alloc: owner === undefined ? undefined : ids.indexOf(owner),

@@ -963,7 +963,7 @@ describe('AllocNode', () => {
     await started(0, 1);
     next(0, { count: 10 });
     next(1);
-    expect([node.handedOutCount, node.residentUidCount, node.sectionCount]).to.deep.equal([11, 2048, 2]);
+    expect([node.handedOutCount, node.residentUidCount, node.sectionCount]).to.deep.equal([11, 2, 2]);
   });
 
   it('says with each renewal how often its sections are called', async () => {

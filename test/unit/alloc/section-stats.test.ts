@@ -33,8 +33,8 @@ describe('stats of all sections', () => {
     setImmediate(turn);
     const stats = await sectionStatsOf(sections);
     isDone = true;
-    expect(stats).to.deep.equal({ residentUidCount: 2 * 1_024, headroomRatioMin: 10 / 25 });
-    expect(residentUidCountOf(sections)).to.equal(2 * 1_024);
+    expect(stats).to.deep.equal({ residentUidCount: 2, headroomRatioMin: 10 / 25 });
+    expect(residentUidCountOf(sections)).to.equal(2);
     expect(turnCount).to.be.at.least(4);
   });
 
@@ -42,7 +42,7 @@ describe('stats of all sections', () => {
     const sealed = open(0);
     sealed.take(0 as Slot, 99);
     sealed.seal();
-    expect(await sectionStatsOf([sealed])).to.deep.equal({ residentUidCount: 1_024, headroomRatioMin: 1 });
+    expect(await sectionStatsOf([sealed])).to.deep.equal({ residentUidCount: 1, headroomRatioMin: 1 });
     expect(await sectionStatsOf([])).to.deep.equal({ residentUidCount: 0, headroomRatioMin: 1 });
   });
 });

@@ -192,7 +192,7 @@ describe('AllocServer', () => {
     const sections = role?.$case === 'alloc' ? role.value.sections : [];
     expect(
       sections.map(({ section, epoch, residentUidCount, trueMax, maxSeq }) => [section, epoch, residentUidCount, trueMax, maxSeq]),
-    ).to.deep.equal([[0, 1n, 1024n, 1n, 100n]]);
+    ).to.deep.equal([[0, 1n, 1n, 1n, 100n]]);
     expect(await channel.call(HealthService.check, { service: 'seqsvr.v1.SeqService' }, WAIT)).to.deep.equal({ status: 1 });
   });
 

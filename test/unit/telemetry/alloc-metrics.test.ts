@@ -17,6 +17,18 @@ const READING: AllocReading = {
   routingUpdatesSent: { wholeCount: 2, deltaCount: 3 },
   overQuotaCount: 5,
   advanceRefusedCount: 4,
+  keyOpCount: 11,
+  watchCount: 12,
+  readers: {
+    openCount: 13,
+    lagMs: 1_400,
+    trackedCount: 15,
+    writeTimeoutMs: 16_000,
+    reservedCount: 17,
+    expiredCount: 18,
+    droppedCount: 19,
+    settledCounts: { inTime: 20, late: 21, unknown: 22 },
+  },
 };
 
 describe('AllocMetrics', () => {
@@ -34,12 +46,25 @@ describe('AllocMetrics', () => {
       .get(name)
       ?.samples.get(sample);
 
+  it('counts late writers', async () => {
+    expect(await valueOf('seqsvr_alloc_settles_total', 'seqsvr_alloc_settles_total{outcome="late"}')).to.equal(21);
+  });
+
   it('shows the node as it is when someone asks', async () => {
     const rows: readonly [string, number][] = [
       ['seqsvr_alloc_sequences_total', 1_000],
       ['seqsvr_alloc_over_quota_operations_total', 5],
       ['seqsvr_alloc_burn_refused_total', 4],
       ['seqsvr_alloc_sections_owned', 2],
+      ['seqsvr_alloc_key_operations_total', 11],
+      ['seqsvr_alloc_watches', 12],
+      ['seqsvr_alloc_reservations_open', 13],
+      ['seqsvr_alloc_stable_lag_seconds', 1.4],
+      ['seqsvr_alloc_tracked_counters', 15],
+      ['seqsvr_alloc_write_timeout_seconds', 16],
+      ['seqsvr_alloc_reservations_total', 17],
+      ['seqsvr_alloc_reservations_expired_total', 18],
+      ['seqsvr_alloc_reservations_dropped_total', 19],
       ['seqsvr_alloc_lease_remaining_seconds', 2.5],
       ['seqsvr_alloc_serving', 1],
       ['seqsvr_alloc_users_resident', 2_048],

@@ -553,7 +553,16 @@ describe('ExchangeStream', () => {
     send([{ uid: 5n }, { uid: 6n }]);
     send([{ uid: 5n, count: 500 }, { uid: 6n }, { uid: 2n ** 64n - 1n }]);
     const { failedCounts, replies, ...stats } = fixture.service.exchangeStats;
-    expect(stats).to.deep.equal({ streamCount: 2, frameCount: 2, opCount: 5, lateOpCount: 1, overQuotaCount: 0, answeredCount: 4 });
+    expect(stats).to.deep.equal({
+      streamCount: 2,
+      frameCount: 2,
+      opCount: 5,
+      lateOpCount: 1,
+      keyOpCount: 0,
+      watchCount: 0,
+      overQuotaCount: 0,
+      answeredCount: 4,
+    });
     expect([failedCounts.INVALID_ARGUMENT, failedCounts.NOT_OWNER]).to.deep.equal([1, 0]);
     expect(replies.counts.reduce((sum, count) => sum + count)).to.equal(2);
     other.cancel();

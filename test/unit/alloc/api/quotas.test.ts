@@ -31,6 +31,13 @@ describe('Quotas', () => {
     expect(quota.refusal(1, 0)?.retryAfterMs).to.equal(RETRY_AFTER_MAX_MS);
   });
 
+  it('charges no operations for a call that is refused for its numbers', () => {
+    const quota = new Quotas(LIMITS).of('a', 0);
+    quota.chargeNumbers(1_500);
+    expect(quota.refusal(1_000, 0)?.retryAfterMs).to.equal(500);
+    expect(quota.refusal(1, 501)).to.equal(undefined);
+  });
+
   it('limits only what has a limit', () => {
     const quota = new Quotas({ ...LIMITS, operationsPerSecond: 0 }).of('a', 0);
     expect(quota.refusal(1_000_000, 0)).to.equal(undefined);

@@ -1,0 +1,133 @@
+import { expect } from 'chai';
+import { DEFAULT_ADVANCE_LIMITS } from '../../../../src/alloc/api/limits.js';
+import type { SectionId } from '../../../../src/model/ids.js';
+import { versionToWire } from '../../../../src/rpc/codec/model.js';
+import { failureOf, KEY_SLOTS, ServiceFixture } from './service-fixture.js';
+
+describe('keys on an AllocSvr', () => {
+  let fixture: ServiceFixture;
+  const start = async (options?: ConstructorParameters<typeof ServiceFixture>[0]): Promise<void> => {
+    fixture = new ServiceFixture(options);
+    await fixture.start();
+  };
+  afterEach(() => fixture.finish());
+
+  describe('without key slots', () => {
+    beforeEach(() => start());
+
+    it('are refused with the command, and served once a table brings slots', async () => {
+      expect(await failureOf(fixture.call('nextKey', { key: 'a' }))).to.match(/^INVALID_ARGUMENT.*seqctl keys enable/);
+      expect(await fixture.frame([{ on: 'a' }])).to.deep.equal(['INVALID_ARGUMENT']);
+      fixture.enableKeys();
+      expect(await fixture.frame([{ on: 'a' }, { on: 'a' }])).to.deep.equal([1n, 2n]);
+    });
+
+    it('may be retried if the caller has a newer table', async () => {
+      const routingVersion = versionToWire({ ...fixture.version, value: fixture.version.value + 1 });
+      expect(await fixture.frame([{ on: 'a' }], { routingVersion })).to.deep.equal(['UNAVAILABLE']);
+    });
+
+    it('take nothing in a STRICT frame whose slots arrived after it named its sections', async () => {
+      const results = fixture.frame([{ on: 'a' }], { strict: true });
+      await Promise.resolve();
+      fixture.enableKeys();
+      expect(await results).to.deep.equal(['UNAVAILABLE']);
+    });
+  });
+
+  describe('with key slots', () => {
+    beforeEach(async () => {
+      await start();
+      fixture.enableKeys();
+    });
+
+    it('have one counter in frames and unary calls, byte for byte, and never that of a uid', async () => {
+      const keys = ['42', '\ufeff42', '\u00e9', 'e\u0301', '\u0000', '😀'.repeat(128)];
+      const ops = keys.map((on) => ({ on }));
+      expect(await fixture.frame([{ on: 42n, count: 9 }])).to.deep.equal([1n]);
+      expect(await fixture.frame(ops)).to.deep.equal(keys.map(() => 1n));
+      for (const key of keys) expect(await fixture.call('nextKey', { key, count: 2 })).to.include({ first: 2n, last: 3n });
+      expect((await fixture.call('nextManyKeys', { keys })).items.map(({ seq }) => seq)).to.deep.equal(keys.map(() => 4n));
+      expect(await fixture.frame(ops)).to.deep.equal(keys.map(() => 5n));
+      expect(fixture.service.exchangeStats.keyOpCount).to.equal(4 * keys.length);
+    });
+
+    it('take the fast path once their section is open', async () => {
+      await fixture.frame([{ on: 'a' }]);
+      fixture.node.tryNext = () => expect.fail('the slow path was taken');
+      expect(await fixture.frame([{ on: 'a' }, { on: 'a', floor: 2n }])).to.deep.equal([2n, 3n]);
+    });
+
+    it('fail alone if they are empty, too long or ill-formed', async () => {
+      await fixture.frame(['a', 'b', 'c', 'd', 'e', 'f'].map((on) => ({ on })));
+      for (const on of ['', 'x'.repeat(513), Buffer.of(0xed, 0xa0, 0x80)]) {
+        const [bad, good] = await fixture.frame([{ on }, { on: 'a' }]);
+        expect([bad, typeof good]).to.deep.equal(['INVALID_ARGUMENT', 'bigint']);
+      }
+      const { items } = await fixture.call('nextManyKeys', { keys: ['', 'b'] });
+      expect(items.map(({ seq, error }) => error?.code ?? seq)).to.deep.equal(['INVALID_ARGUMENT', 2n]);
+    });
+
+    it('are not repaired in a unary call', async () => {
+      expect(await failureOf(fixture.call('nextKey', Buffer.of(0x0a, 1, 0xff)))).to.match(/^INVALID_ARGUMENT.*well-formed UTF-8/);
+    });
+
+    it('are limited in a batch', async () => {
+      const batch = (length: number, key: string) => failureOf(fixture.call('nextManyKeys', { keys: Array.from({ length }, () => key) }));
+      expect(await batch(10_001, '')).to.contain('at most 10000 keys, got 10001');
+      expect(await batch(41_000, '')).to.contain('one of 82000 bytes has more');
+      expect(await batch(2_100, 'x'.repeat(500))).to.contain('at most 1048576 bytes');
+    });
+
+    it('never have an exact current number', async () => {
+      await fixture.call('advanceKey', { key: 'a', to: 7n });
+      expect(await fixture.call('currentKey', { key: 'a' })).to.include({ seq: 7n, exact: false });
+      expect(await fixture.frame([{ on: 'a' }, { on: 'a', count: 0 }])).to.deep.equal([8n, '~8']);
+    });
+
+    it('are refused below a floor, and redirected to their owner', async () => {
+      expect(await fixture.frame([{ on: 'a' }, { on: 'a', floor: 5n }])).to.deep.equal([1n, 'UNAVAILABLE']);
+      fixture.store.assign('b', fixture.sectionOf('a'));
+      fixture.store.push();
+      expect(await fixture.frame([{ on: 'a' }])).to.deep.equal(['NOT_OWNER']);
+    });
+
+    it('have their section confirmed when STRICT', async () => {
+      expect(await fixture.frame([{ on: 'a' }], { strict: true })).to.deep.equal([1n]);
+      fixture.store.assign('b', fixture.sectionOf('a'));
+      expect(await fixture.frame([{ on: 'a' }], { strict: true })).to.deep.equal(['UNAVAILABLE']);
+    });
+
+    it('live in sections of their own size and format', () => {
+      expect(fixture.node.sections.get(5 as SectionId)?.counters).to.include({ uidCount: 500, isKeySection: true });
+    });
+
+    it('get no number after the slots are retired, even if they were waiting', async () => {
+      await fixture.frame([{ on: 'a' }]);
+      fixture.store.held.add('raise');
+      const waiting = fixture.frame([{ on: 'a', count: 500 }]);
+      fixture.store.keySlots = { ...KEY_SLOTS, isRetired: true };
+      fixture.store.version += 1;
+      fixture.store.push();
+      fixture.store.heal();
+      expect([await waiting, await fixture.frame([{ on: 'a' }])].flat()).to.deep.equal(['INVALID_ARGUMENT', 'INVALID_ARGUMENT']);
+    });
+
+    it('keep their slots: a table with another secret is rejected', () => {
+      const assignment = fixture.store.assignment();
+      const table = { ...assignment.table, version: { ...fixture.version, value: 99 }, keySlots: { ...KEY_SLOTS, secret: new Uint8Array(16) } };
+      expect(() => fixture.node.adopt({ ...assignment, table })).to.throw('key slots never change');
+    });
+  });
+
+  it('count against quotas and the advance limit', async () => {
+    await start({
+      limits: { operationsPerSecond: 0, numbersPerSecond: 2, burstMs: 1_000 },
+      advanceLimits: { ...DEFAULT_ADVANCE_LIMITS, advanceMax: 10 },
+    });
+    fixture.enableKeys();
+    expect(await failureOf(fixture.call('advanceKey', { key: 'a', to: 11n }))).to.contain('limits.advanceMax');
+    await fixture.call('nextManyKeys', { keys: ['a', 'b', 'c'] });
+    expect(await failureOf(fixture.call('nextKey', { key: 'a' }))).to.contain('RESOURCE_EXHAUSTED');
+  });
+});

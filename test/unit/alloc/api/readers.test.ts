@@ -1,0 +1,284 @@
+import { expect } from 'chai';
+import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
+import { SettleOutcome } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { UNKNOWN } from '../fake-store.js';
+import { counterOf, failureOf, FakeCall, type FakeWatch, KEY_SLOTS, ServiceFixture, STABLE_AFTER_MS, WRITE_TIMEOUT_MS } from './service-fixture.js';
+
+describe('readers of an AllocSvr', () => {
+  const on = 7n;
+  const counter = counterOf(on);
+  let fixture: ServiceFixture;
+  const reserve = (id: string) => fixture.call('reserve', { counter, id });
+  const settle = (id: string) => fixture.call('settle', { counter, id });
+  const stable = async () => (await fixture.call('stable', { counter })).stable;
+  const write = async (id: string): Promise<void> => {
+    await reserve(id);
+    await settle(id);
+    await fixture.clock.settle();
+  };
+  const assign = (owner: string, section: number): void => {
+    fixture.store.assign(owner, section);
+    fixture.store.push();
+  };
+  const expectHeld = async (at: bigint | undefined, then: bigint): Promise<void> => {
+    await fixture.clock.elapse(STABLE_AFTER_MS - 1);
+    expect(await stable()).to.equal(at);
+    await fixture.clock.elapse(51);
+    expect(await stable()).to.equal(then);
+  };
+  beforeEach(() => (fixture = new ServiceFixture()).start());
+  afterEach(() => fixture.finish());
+
+  describe('stable', () => {
+    it('stays below the lowest open reservation', async () => {
+      expect(await reserve('a')).to.include({ seq: 1n, lastsMs: WRITE_TIMEOUT_MS });
+      await write('b');
+      expect(await fixture.call('stable', { counter, after: 1n })).to.include({ stable: 0n, latest: 2n, latestStableInMs: STABLE_AFTER_MS });
+      expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME, seq: 1n });
+      expect(await fixture.call('stable', { counter })).to.include({ stable: 2n, latestStableInMs: 0 });
+    });
+
+    it('passes a reservation that expired, whose writer is then told that it was late', async () => {
+      await reserve('a');
+      await expectHeld(0n, 1n);
+      expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_LATE });
+      expect(fixture.node.stabilityStats).to.deep.include({ openCount: 0, expiredCount: 1, settledCounts: { inTime: 0, late: 1, unknown: 0 } });
+    });
+
+    const PLAIN: Record<string, () => Promise<unknown>> = {
+      'a next on the fast path': () => fixture.frame([{ on, count: 2 }]),
+      'a unary next': () => fixture.call('next', { uid: on, count: 2 }),
+      'an advance': () => fixture.call('advance', { uid: on, to: 3n }),
+    };
+    for (const [name, move] of Object.entries(PLAIN)) {
+      it(`is held for the write timeout by ${name}`, async () => {
+        await write('a');
+        expect(await stable()).to.equal(1n);
+        await move();
+        await write('b');
+        await expectHeld(1n, 4n);
+      });
+    }
+
+    it('is not known while plain numbers from before the first question are open', async () => {
+      fixture.enableKeys();
+      await fixture.frame([
+        { on: 'a', kind: 'reserve', id: 'a' },
+        { on: 'a', kind: 'settle', id: 'a' },
+      ]);
+      expect(await fixture.frame([{ on: 'a' }, { on: 'a', kind: 'stable' }])).to.deep.equal([2n, 'stableUnknown 2']);
+      await fixture.frame([{ on }]);
+      await write('a');
+      await expectHeld(undefined, 2n);
+    });
+
+    it('is not held by reads or by the plain numbers of neighbours', async () => {
+      await write('a');
+      await fixture.frame([{ on: 8n }, { on, count: 0 }]);
+      expect(await stable()).to.equal(1n);
+    });
+
+    it('is not known to a new owner for the write timeout after the grant', async () => {
+      await reserve('a');
+      await stable();
+      assign('a', 0);
+      expect(fixture.node.stabilityStats).to.include({ openCount: 0, trackedCount: 0 });
+      expect(await settle('a')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_UNKNOWN, seq: 0n });
+      expect(await fixture.call('stable', { counter, after: 1n })).to.include({ stable: undefined, latest: 100n, latestStableInMs: STABLE_AFTER_MS });
+      await expectHeld(undefined, 100n);
+      assign('a', 1);
+      expect(await stable()).to.equal(100n);
+    });
+
+    it('needs a lease, as do reserve and settle', async () => {
+      await reserve('a');
+      fixture.store.failures.set('renew', UNKNOWN);
+      await fixture.clock.elapse(3_000);
+      for (const failure of await Promise.all([stable(), settle('a'), reserve('a')].map(failureOf))) expect(failure).to.contain('no valid lease');
+    });
+  });
+
+  describe('a reservation', () => {
+    it('is repeated with the same number and the time that is left', async () => {
+      await reserve('é');
+      await fixture.clock.elapse(300);
+      expect(await reserve('é')).to.include({ seq: 1n, lastsMs: 700 });
+      expect(fixture.node.stabilityStats).to.include({ openCount: 1, reservedCount: 1, lagMs: 300 });
+      expect(await fixture.frame([{ on, kind: 'settle', id: 'é' }])).to.deep.equal(['inTime 1']);
+      expect(await reserve('é')).to.include({ seq: 1n, lastsMs: 0 });
+      await fixture.clock.elapse(2_000);
+      expect(await settle('é')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME });
+    });
+
+    it('is late after the timeout that came with it, even while it is open and the timeout was raised', async () => {
+      await reserve('a');
+      fixture.store.writeTimeoutMs = 5_000;
+      assign('a', 1);
+      await fixture.clock.elapse(WRITE_TIMEOUT_MS + 1);
+      expect(
+        await fixture.frame([
+          { on, kind: 'stable' },
+          { on, kind: 'settle', id: 'a' },
+        ]),
+      ).to.deep.equal(['stable 0 of 1', 'late 1']);
+      expect(await reserve('b')).to.include({ lastsMs: 5_000 });
+    });
+
+    it('belongs to its key, even if another key shares the slot and the id', async () => {
+      fixture.enableKeys({ ...KEY_SLOTS, slotCount: 1 });
+      expect(await fixture.frame(['é', 'b'].map((key) => ({ on: key, kind: 'reserve', id: 'x' })))).to.deep.equal(['reserved 1', 'reserved 2']);
+      await fixture.call('settle', { counter: counterOf('é'), id: 'x' });
+      expect(await fixture.frame([{ on: 'b', kind: 'stable' }])).to.deep.equal(['stable 1 of 2']);
+    });
+
+    it('waits for a raise, and takes one number if its repeat waited too', async () => {
+      const op = { on, kind: 'reserve', id: 'a' } as const;
+      expect(await fixture.frame([{ on, count: 100 }, op, op])).to.deep.equal([1n, 'reserved 101', 'reserved 101']);
+    });
+
+    it('leaves no mark on the plain results of a later frame', async () => {
+      await fixture.frame([{ on, kind: 'reserve', id: 'a' }]);
+      expect(await fixture.frame([{ on }, { on, kind: 'settle', id: 'b' }])).to.deep.equal([2n, 'unknown 0']);
+    });
+
+    it('is refused with a bad id, count, kind, counter or floor', async () => {
+      const bad = [{}, { id: 'x'.repeat(129) }, { id: 'a', count: 2 }];
+      expect(await fixture.frame(bad.map((op) => ({ on, kind: 'reserve', ...op })))).to.deep.equal(bad.map(() => 'INVALID_ARGUMENT'));
+      expect(await fixture.frame([{ on, count: 0 }], { kinds: [4] })).to.deep.equal(['INVALID_ARGUMENT']);
+      expect(await failureOf(fixture.call('reserve', { id: 'a' }))).to.contain('a uid or a key');
+      expect(await failureOf(fixture.call('reserve', { counter, id: 'a', floor: 5n }))).to.contain('the caller has seen 5');
+      expect(await reserve('a')).to.include({ seq: 1n });
+    });
+  });
+
+  describe('a long poll', () => {
+    const poll = (waitMs: number, call?: FakeCall) => {
+      const startMs = fixture.clock.nowMs();
+      return fixture.call('stable', { counter, waitMs }, call).then((answer) => [answer.stable, fixture.clock.nowMs() - startMs]);
+    };
+
+    it('ends in the instant of the settle', async () => {
+      const polled = poll(500);
+      await fixture.clock.elapse(120);
+      await write('a');
+      await fixture.clock.elapse(500);
+      expect(await polled).to.deep.equal([1n, 120]);
+    });
+
+    it('waits while nothing is known, and answers before its deadline', async () => {
+      assign('a', 0);
+      const polls = [poll(70), poll(5_000, Object.assign(new FakeCall(), { deadlineMs: fixture.clock.wallMs() + 400 })), poll(5_000)];
+      await fixture.clock.elapse(1_500);
+      expect(await Promise.all(polls)).to.deep.equal([
+        [undefined, 70],
+        [undefined, 300],
+        [100n, 1_300],
+      ]);
+    });
+
+    it('ends when its caller cancels or its section moves', async () => {
+      const call = new FakeCall();
+      const [cancelled, moved] = [poll(5_000, call), failureOf(poll(5_000))];
+      call.cancelled = true;
+      await fixture.clock.elapse(50);
+      expect(await cancelled).to.deep.equal([0n, 50]);
+      assign('b', 0);
+      await fixture.clock.elapse(50);
+      expect(await moved).to.contain("belongs to 'b'");
+    });
+  });
+
+  describe('a watch', () => {
+    let stream: FakeWatch;
+    const watchOf = (uid: number) => ({ watchId: uid, counter: counterOf(BigInt(uid)), after: 0n });
+    const eventsWithin = async (ms: number): Promise<string[]> => {
+      await fixture.clock.elapse(ms);
+      return stream.take();
+    };
+    beforeEach(async () => {
+      stream = fixture.watch();
+      stream.send({ add: [watchOf(7)] });
+      await eventsWithin(100);
+    });
+    afterEach(() => stream.emit('cancelled'));
+
+    it('begins with the current state, and then reports only what is above its cursor', async () => {
+      stream.send({ remove: [7] });
+      await write('a');
+      await Promise.all([reserve('b'), reserve('c')]);
+      stream.send({ add: [{ ...watchOf(7), after: 2n }] });
+      await settle('b');
+      expect(await eventsWithin(200)).to.deep.equal(['7: 1 of 3']);
+      await settle('c');
+      expect(await eventsWithin(0)).to.deep.equal(['7: 3 of 3']);
+    });
+
+    it('reports a settle at once, but at most ten times a second', async () => {
+      await reserve('a');
+      await fixture.clock.elapse(60);
+      for (const id of ['a', 'b', 'c']) await write(id);
+      expect(await eventsWithin(99)).to.deep.equal(['7: 1 of 1']);
+      expect(await eventsWithin(1)).to.deep.equal(['7: 3 of 3']);
+    });
+
+    it('reports by its own timer what ends by time', async () => {
+      await fixture.frame([{ on }]);
+      expect(await eventsWithin(STABLE_AFTER_MS - 1)).to.deep.equal(['7: 0 of 1']);
+      expect(await eventsWithin(101)).to.deep.equal(['7: 1 of 1']);
+    });
+
+    it('gets heartbeats only under a lease', async () => {
+      fixture.store.failures.set('renew', UNKNOWN);
+      await fixture.clock.elapse(6_000);
+      expect(stream.responses.splice(0).map(({ events, routing }) => [events, routing])).to.deep.equal([
+        [[], undefined],
+        [[], undefined],
+      ]);
+      stream.send({ add: [watchOf(8)] });
+      expect(stream.take()).to.deep.equal(['8: UNAVAILABLE']);
+      fixture.store.heal();
+      await fixture.clock.elapse(1_000);
+      expect(stream.responses).to.have.length(1);
+    });
+
+    it('ends alone if its counter is invalid or moves', async () => {
+      stream.send({ add: [watchOf(1_000), watchOf(2_000), watchOf(9_000), { ...watchOf(1), after: 2n ** 63n }] });
+      assign('b', 0);
+      expect(await eventsWithin(200)).to.deep.equal([
+        '1000: 0 of 0',
+        '2000: NOT_OWNER',
+        '9000: INVALID_ARGUMENT',
+        '1: INVALID_ARGUMENT',
+        '7: NOT_OWNER',
+      ]);
+      expect(fixture.service.exchangeStats.watchCount).to.equal(1);
+    });
+
+    it('queues nothing for a caller that does not read', async () => {
+      stream.isTaking = false;
+      for (const id of ['a', 'b', 'c']) await write(id).then(() => fixture.clock.elapse(500));
+      stream.send({});
+      await fixture.clock.settle();
+      expect([stream.responses.length, stream.isPaused]).to.deep.equal([1, true]);
+      stream.emit('drain');
+      expect(await eventsWithin(50)).to.deep.equal(['7: 1 of 1', '7: 3 of 3']);
+    });
+
+    it('is woken with many others spread over the write timeout after a takeover', async () => {
+      assign('a', 1);
+      stream.send({ add: Array.from({ length: UNSPREAD_WATCHES_MAX + 200 }, (_, at) => watchOf(1_000 + at)) });
+      const promisedMs = stream.responses.splice(0).flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs - STABLE_AFTER_MS));
+      expect(Math.max(...promisedMs)).to.be.within(0.9 * WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MS);
+      expect((await eventsWithin(1_300)).length).to.be.closeTo(UNSPREAD_WATCHES_MAX, 5);
+      for (let quarter = 0; quarter < 4; quarter++) expect((await eventsWithin(WRITE_TIMEOUT_MS / 4)).length).to.be.closeTo(50, 5);
+    });
+
+    it('ends with its stream when a message is too large or the server closes', () => {
+      const other = fixture.watch();
+      other.send({ add: Array.from({ length: 1_025 }, (_, at) => watchOf(at)) });
+      fixture.service.closeStreams();
+      expect(other.failure).to.contain('at most 1024 watches');
+      expect(stream.failure).to.contain('is closing');
+    });
+  });
+});

@@ -1,0 +1,259 @@
+import { expect } from 'chai';
+import { STABILITY_LIMITS, StabilityTracker, STAMP_MASK, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
+import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
+import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
+import { stableAfterMsOf } from '../../../../src/model/stable.js';
+import type { WindowRange } from '../../../../src/model/window.js';
+import { SeededRandom } from '../../seeded-random.js';
+import { VirtualClock } from '../../virtual-clock.js';
+
+const DRIFT = 0.2;
+const TERMS = { writeTimeoutMs: 1_000, driftPpm: DRIFT * 1e6, marginMs: 1 };
+const STABLE_AFTER_MS = stableAfterMsOf(TERMS);
+const SECTION = 3 as SectionId;
+/** The last shares its stamp with the first. */
+const SLOTS = [0, 1, 2, STAMP_MASK + 1];
+
+describe('StabilityTracker', () => {
+  it('never passes a record that can still appear in time, in random histories', () => {
+    let promptCount = 0;
+    for (let seed = 1; seed <= 150; seed++) promptCount += new History(seed).run();
+    expect(promptCount, 'answers that were ahead of time alone').to.be.above(1_000);
+  });
+
+  it('forgets the reservations of a counter at its limit, holds it, and refuses no write', () => {
+    const owner = new Owner({ openPerCounterMax: 2 });
+    owner.stable(0);
+    expect(['a', 'b', 'c'].map((id) => owner.reserve(0, id).seq)).to.deep.equal([1n, 2n, 3n]);
+    expect(['a', 'b', 'c'].map((id) => owner.settle(0, id))).to.deep.equal(['unknown', 'unknown', 'inTime']);
+    expect(owner.stats).to.include({ openCount: 0, droppedCount: 2 });
+    expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
+  });
+
+  it('bounds open reservations, ended ones and tracked counters', () => {
+    const owner = new Owner({ openMax: 3, endedMax: 2, tracksMax: 4 });
+    for (let slot = 0; slot < 9; slot++) owner.reserve(slot, 'a');
+    for (let slot = 0; slot < 9; slot++) expect(owner.stable(slot).stable ?? 0n).to.equal(0n);
+    expect(owner.stats).to.include({ openCount: 3, droppedCount: 6, trackedCount: 4 });
+    expect([0, 1, 2, 1, 0].map((slot) => owner.settle(slot, 'a'))).to.deep.equal(['inTime', 'inTime', 'inTime', 'inTime', 'unknown']);
+  });
+
+  it('trails a steady flow of plain numbers by the timeout', () => {
+    const owner = new Owner();
+    for (let step = 0; step < 100; step++) {
+      owner.next(0);
+      owner.stable(0);
+      owner.pass(50);
+    }
+    expect(owner.stable(0)).to.include({ stable: 69n, latest: 100n });
+  });
+
+  it('calls a writer late as soon as any clock does, but expires its number only when all do', () => {
+    const owner = new Owner();
+    owner.reserve(0, 'a');
+    owner.reserve(1, 'a');
+    owner.pass(50);
+    owner.clock.suspend(60_000);
+    expect(owner.settle(0, 'a')).to.equal('late');
+    expect(owner.msUntilStable(1)).to.be.at.least(STABLE_AFTER_MS);
+  });
+
+  it('restarts its waits once after a backward step', () => {
+    const owner = new Owner();
+    for (let step = 0; step < 10; step++) owner.pass(50);
+    owner.next(0);
+    owner.pass(50);
+    owner.clock.jumpWall(-3_600_000);
+    expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
+  });
+});
+
+describe('Timeline', () => {
+  it('knows when each section got its epoch, however ranges split and merge', () => {
+    const [random, timeline, now] = [new SeededRandom(1), new Timeline(), new VirtualClock().now()];
+    const sections = Array.from({ length: 12 }, () => ({ epoch: 0, grant: LONG_AGO }));
+    for (let round = 0; round < 200; round++) {
+      const windows: WindowRange[] = [];
+      for (const [index, section] of sections.entries()) {
+        // Epoch 0 stands for a section of another owner.
+        const epoch = random.chance(0.7) ? section.epoch : random.below(3);
+        if (epoch !== 0 && epoch !== section.epoch) section.grant = timeline.current;
+        const merged = epoch !== 0 && sections[index - 1]?.epoch === epoch && random.chance(0.7) ? windows.pop() : undefined;
+        if (epoch !== 0) windows.push({ ...(merged ?? windowOf(index, epoch)), sectionCount: (merged?.sectionCount ?? 0) + 1 });
+        section.epoch = epoch;
+      }
+      timeline.adopt(TERMS, windows, now);
+      expect(sections.map((_, index) => timeline.grantOf(index as SectionId))).to.deep.equal(sections.map(({ grant }) => grant));
+    }
+  });
+});
+
+function windowOf(section: number, epoch: number, base = 1n): WindowRange {
+  return { firstSection: section as SectionId, sectionCount: 1, epoch: epoch as Epoch, base: base as Seq, maxSeq: base as Seq, leaving: false };
+}
+
+/** A tracker with the counters of one section. */
+class Owner {
+  readonly clock = new VirtualClock();
+  readonly terms = { ...TERMS };
+  readonly #limits: typeof STABILITY_LIMITS;
+  readonly #seqs = new Map<number, bigint>();
+  #tracker: StabilityTracker;
+  #base = 0n;
+  #source = this.#sourceOf(1);
+
+  constructor(limits: Partial<typeof STABILITY_LIMITS> = {}) {
+    this.#limits = { ...STABILITY_LIMITS, ...limits };
+    this.#tracker = new StabilityTracker(this.#limits);
+    this.adopt();
+  }
+
+  get stats() {
+    return this.#tracker.statsAt(this.clock.now());
+  }
+
+  adopt(): void {
+    this.#tracker.timeline.adopt(this.terms, [windowOf(SECTION, this.#source.epoch, this.#base)], this.clock.now());
+    this.#tracker.forgetLost();
+  }
+
+  /** Starts the next epoch, in a new process or in this one. */
+  takeOver({ isNewProcess }: { readonly isNewProcess: boolean }): void {
+    if (isNewProcess) this.#tracker = new StabilityTracker(this.#limits);
+    this.#source.isLost = true;
+    this.#source = this.#sourceOf(this.#source.epoch + 1);
+    this.#base += 10_000n;
+    this.#seqs.clear();
+    this.adopt();
+  }
+
+  next(slot: number): bigint {
+    this.#tracker.stamp(SECTION, slot as Slot);
+    return this.#take(slot);
+  }
+
+  reserve(slot: number, id: string) {
+    return this.#tracker.reserve(this.#source, { slot: slot as Slot, id }, this.clock.now(), () => this.#take(slot))!;
+  }
+
+  settle(slot: number, id: string): string {
+    return this.#tracker.settle(this.#source, { slot: slot as Slot, id }, this.clock.now()).outcome;
+  }
+
+  stable(slot: number) {
+    return this.#tracker.stabilityOf(this.#source, slot as Slot, this.clock.now());
+  }
+
+  pass(ms: number): void {
+    this.clock.advance(ms);
+    this.#tracker.tick(this.clock.now());
+  }
+
+  msUntilStable(slot: number): number {
+    let ms = 0;
+    for (; ms < 60_000 && this.stable(slot).stable !== this.stable(slot).latest; ms += 50) this.pass(50);
+    return ms;
+  }
+
+  #take(slot: number): bigint {
+    const seq = (this.#seqs.get(slot) ?? this.#base) + 1n;
+    this.#seqs.set(slot, seq);
+    return seq;
+  }
+
+  #sourceOf(epoch: number) {
+    const current = (slot: Slot) => ({ seq: (this.#seqs.get(slot) ?? this.#base) as Seq, exact: this.#seqs.has(slot) || this.#base === 0n });
+    return { section: SECTION, epoch: epoch as Epoch, isLost: false, current };
+  }
+}
+
+interface Write {
+  readonly slot: number;
+  readonly seq: bigint;
+  /** `undefined` for a plain number. */
+  readonly id: string | undefined;
+  /** The true time until which a writer with the slowest clock may commit. */
+  readonly deadlineMs: number;
+  /** The true time from which a reader with the fastest clock may be past the number. */
+  passedAtMs: number;
+  isSettled: boolean;
+}
+
+/** Random writers, readers, takeovers and clock faults against one owner, judged in true time. */
+class History {
+  readonly #seed: number;
+  readonly #random: SeededRandom;
+  readonly #owner: Owner;
+  readonly #rate: number;
+  readonly #plainShare: number;
+  readonly #writes: Write[] = [];
+  #nowMs = 0;
+  #promptCount = 0;
+
+  constructor(seed: number) {
+    const random = new SeededRandom(seed);
+    this.#seed = seed;
+    this.#random = random;
+    this.#owner = new Owner(Object.fromEntries(Object.keys(STABILITY_LIMITS).map((name) => [name, random.pick([1, 3, 1_000, 1_000])])));
+    this.#rate = random.pick([1 - DRIFT, 1, 1 + DRIFT]);
+    this.#plainShare = random.pick([0, 0.1, 0.6]);
+  }
+
+  /** Returns how many answers passed a settled number before its deadline. */
+  run(): number {
+    const owner = this.#owner;
+    for (let step = 0; step < 500; step++) this.#step();
+    for (let round = 0; round < 3; round++) owner.pass(TRACK_IDLE_MS);
+    expect(owner.stats, `seed ${this.#seed}`).to.include({ openCount: 0, trackedCount: 0 });
+    for (const slot of SLOTS) expect(owner.msUntilStable(slot), `seed ${this.#seed}`).to.equal(0);
+    return this.#promptCount;
+  }
+
+  #step(): void {
+    const [random, owner] = [this.#random, this.#owner];
+    const dice = random.below(200);
+    if (dice < 40) this.#write(random.pick(SLOTS));
+    else if (dice < 90) this.#settle();
+    else if (dice < 150) this.#read(random.pick(SLOTS));
+    else if (dice < 197) this.#pass(random.below(random.pick([20, 200, 900])));
+    else if (dice === 197) owner.takeOver({ isNewProcess: random.chance(0.5) });
+    else if (dice === 198) owner.clock.jumpWall(random.pick([-5_000, -300, 5_000]));
+    else {
+      owner.terms.writeTimeoutMs += 300;
+      owner.adopt();
+    }
+  }
+
+  #pass(ms: number): void {
+    this.#nowMs += ms;
+    if (this.#random.chance(0.8)) this.#owner.pass(ms * this.#rate);
+    else if (this.#random.chance(0.8)) this.#owner.clock.stall(ms * this.#rate);
+    else this.#owner.clock.suspend(ms * this.#rate);
+  }
+
+  #write(slot: number): void {
+    const id = this.#random.chance(this.#plainShare) ? undefined : String(this.#writes.length);
+    const { seq, lastsMs } =
+      id === undefined ? { seq: this.#owner.next(slot), lastsMs: this.#owner.terms.writeTimeoutMs } : this.#owner.reserve(slot, id);
+    this.#writes.push({ slot, seq, id, deadlineMs: this.#nowMs + lastsMs / (1 - DRIFT), passedAtMs: Infinity, isSettled: false });
+  }
+
+  #settle(): void {
+    const write = this.#writes.filter(({ id, isSettled }) => id !== undefined && !isSettled).at(-1 - this.#random.below(4));
+    if (write === undefined) return;
+    write.isSettled = true;
+    if (this.#owner.settle(write.slot, write.id!) === 'inTime' && write.passedAtMs <= this.#nowMs)
+      expect.fail(`seed ${this.#seed}: ${write.seq} was called in time after a reader had passed it`);
+  }
+
+  #read(slot: number): void {
+    const { stable = 0n, latest, latestStableInMs } = this.#owner.stable(slot);
+    if (stable > latest) expect.fail(`seed ${this.#seed}: ${stable} is stable before it was handed out`);
+    for (const write of this.#writes) {
+      if (write.slot !== slot) continue;
+      write.passedAtMs = Math.min(write.passedAtMs, this.#nowMs + (write.seq <= stable ? 0 : latestStableInMs / (1 + DRIFT)));
+      if (!write.isSettled && write.passedAtMs < write.deadlineMs) expect.fail(`seed ${this.#seed}: a reader passes ${write.seq} too early`);
+      if (write.seq === stable && this.#nowMs < write.deadlineMs) this.#promptCount += 1;
+    }
+  }
+}
