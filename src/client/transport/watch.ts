@@ -28,7 +28,7 @@ const REROUTE_BACKOFF = { baseMs: 20, maxMs: 500 };
 /** The pause between polls of an owner that refuses Watch. One poll covers at most one frame of counters. */
 export const POLL_EVERY_MS = 100;
 /** Watch is tried again after this many polls, in case the owner has been upgraded. */
-const POLLS_MAX = 600;
+export const POLLS_MAX = 600;
 
 /** Receives the answers about one counter. The callbacks are asynchronous to subscribe() and must not throw. */
 export interface Subscriber {

@@ -1,0 +1,211 @@
+import { expect } from 'chai';
+import { sleep } from '../../../src/base/clock.js';
+import type { MonotonicityViolation } from '../../../src/client/client.js';
+import { WRITE_ROUNDS_MAX } from '../../../src/client/counter.js';
+import { toEpoch } from '../../../src/model/ids.js';
+import { makeKeySlots } from '../../../src/model/keys.js';
+import type { RoutingTable } from '../../../src/model/routing.js';
+import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
+import { expectIdle } from '../idle.js';
+import { type Result, ScriptedCluster } from './scripted-cluster.js';
+import { tableOf } from './tables.js';
+
+describe('client/counter', () => {
+  let cluster: ScriptedCluster;
+  let stored: bigint[];
+  let violations: MonotonicityViolation[];
+
+  beforeEach(() => {
+    cluster = new ScriptedCluster();
+    stored = [];
+    violations = [];
+    cluster.client.on('monotonicityViolation', (violation) => violations.push(violation));
+  });
+
+  afterEach(() => expectIdle(cluster.client, cluster.clock));
+
+  describe('write', () => {
+    const reserved = (seq: bigint, durationMs = 2_000): Result => ({ seq, kind: RESULT_KIND.reserved, durationMs });
+    const verdict = (outcome: 'inTime' | 'late' | 'unknown', seq: bigint): Result => ({ seq, kind: RESULT_KIND[outcome] });
+    const again = [reserved(9n), verdict('inTime', 9n)];
+    const kinds = (): number[] => cluster.ops.map(({ kind }) => kind);
+
+    /** Only the first round takes time. */
+    function write(tookMs: number): Promise<unknown> {
+      return cluster.after(
+        cluster.client.uid(1).write((seq) => sleep(cluster.clock, stored.push(seq) === 1 ? tookMs : 0)),
+        30_000,
+      );
+    }
+
+    const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, stored: bigint[]][] = [
+      ['stores again if the owner says late, whatever its own clock says', [reserved(5n), verdict('late', 5n)], 0, [5n, 9n]],
+      ['is done if the owner says in time, whatever its own clock says', [reserved(5n), verdict('inTime', 5n)], 2_100, [5n]],
+      ['is in time by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 1_999, [5n]],
+      ['is late by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 2_000, [5n, 9n]],
+      ['ignores the verdict of a second owner on another number', [reserved(5n), verdict('inTime', 7n)], 2_100, [5n, 9n]],
+      ['counts the time from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
+      ['stores nothing under a number without time left', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
+      ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
+      ['has ten seconds for a plain number', [{ seq: 5n }], 9_999, [5n]],
+      ['never takes a longer time from its table', [{ seq: 5n }], 10_000, [5n, 9n]],
+    ];
+    for (const [name, script, tookMs, expected] of rows) {
+      it(name, async () => {
+        cluster.table = { ...cluster.table, writeTimeoutMs: 60_000 };
+        cluster.script = [...script, ...again];
+        expect(await write(tookMs)).to.equal(expected.at(-1));
+        expect(stored).to.deep.equal(expected);
+      });
+    }
+
+    it('keeps its id for retries and the settle, and takes a new one for a new round', async () => {
+      cluster.script = ['lost', reserved(5n), verdict('late', 5n), ...again];
+      await write(0);
+      const ids = cluster.ops.map(({ id }) => id);
+      expect(ids.map((id) => ids.indexOf(id))).to.deep.equal([0, 0, 0, 3, 3]);
+    });
+
+    it('does not settle a number that is not reserved', async () => {
+      cluster.script = [{ seq: 5n }];
+      await write(0);
+      expect(kinds()).to.deep.equal([OP_KIND.reserve]);
+    });
+
+    it('never settles after an error of the store', async () => {
+      const error = new Error('connection lost during COMMIT');
+      cluster.script = [...again];
+      expect(await cluster.after(cluster.client.uid(1).write(() => Promise.reject(error)))).to.equal(error);
+      expect(kinds()).to.deep.equal([OP_KIND.reserve]);
+    });
+
+    it('succeeds although the settle fails', async () => {
+      cluster.script = [reserved(5n)];
+      expect(await write(0)).to.equal(5n);
+    });
+
+    it('is late if the machine was suspended', async () => {
+      cluster.script = [reserved(5n), verdict('unknown', 0n), ...again];
+      expect(await cluster.after(cluster.client.uid(1).write((seq) => seq === 5n && cluster.clock.suspend(3_000)))).to.equal(9n);
+    });
+
+    it('gives up on a record that is always late', async () => {
+      let seq = 0n;
+      cluster.answer = ({ kind }) => (kind === OP_KIND.reserve ? reserved(++seq) : verdict('late', seq));
+      expect(await write(0)).to.include({ code: 'TIMEOUT', definite: false });
+      expect(stored).to.have.length(WRITE_ROUNDS_MAX);
+    });
+
+    it('aborts each store at its own deadline, by its own signal, or on close', async () => {
+      const controller = new AbortController();
+      const store = (_seq: bigint, signal: AbortSignal) => sleep(cluster.clock, 60_000, signal).then(() => signal.throwIfAborted());
+      cluster.script = [reserved(1n, 500), reserved(2n), reserved(3n)];
+      const [short, long, own] = [{}, {}, { signal: controller.signal }].map((options) => cluster.client.uid(1).write(store, options));
+      expect(await cluster.after(short!, 490)).to.equal('pending');
+      expect(await cluster.after(short!, 10)).to.include({ code: 'TIMEOUT' });
+      controller.abort('enough');
+      expect([await cluster.after(own!), await cluster.after(long!)]).to.deep.equal(['enough', 'pending']);
+      void cluster.client.close();
+      expect(await cluster.after(long!)).to.include({ code: 'CLOSED' });
+    });
+
+    it('accepts the old number of a retried reserve, below a floor that it has learnt since', async () => {
+      cluster.script = [{ seq: 4n }, 'lost', { seq: 6n }, reserved(5n), verdict('inTime', 5n)];
+      await cluster.after(cluster.client.next(1));
+      expect(await Promise.all([write(0), cluster.client.next(1)])).to.deep.equal([5n, 6n]);
+      expect(violations).to.deep.equal([]);
+    });
+
+    it('rejects an old number for a new reservation', async () => {
+      cluster.script = [{ seq: 6n }, reserved(5n), ...again];
+      await cluster.after(cluster.client.next(1));
+      await write(0);
+      expect(stored).to.deep.equal([9n]);
+    });
+  });
+
+  describe('a key', () => {
+    /** One slot, which b:1 owns. */
+    function withKeys(version: number, secret = 0, generation = 7): RoutingTable {
+      const table = tableOf(version, ['a:1', 'b:1'], generation);
+      return {
+        ...table,
+        keySlots: makeKeySlots(1, new Uint8Array(16).fill(secret)),
+        runs: [...table.runs, { sectionCount: 1, alloc: 1, epoch: toEpoch(1) }],
+      };
+    }
+    const next = (key: string, options?: { strict?: boolean; floor?: bigint }) => cluster.after(cluster.client.key(key).next(options), 1_200);
+
+    it('is sent to its owner as unnormalised bytes, never as a uid, with STRICT and floor', async () => {
+      cluster.table = withKeys(1);
+      cluster.script = [{ seq: 4n }];
+      expect(await next('e\u0301', { strict: true, floor: 3n })).to.equal(4n);
+      const { address, frame } = cluster.ops[0]!;
+      expect([address, [...frame.keys]]).to.deep.equal(['b:1', [0x65, 0xcc, 0x81]]);
+      expect(frame).to.deep.include({ uids: [], strict: true, floors: [3n] });
+    });
+
+    it('is not sent without key slots, and works as soon as they are enabled', async () => {
+      expect(await next('a'))
+        .to.include({ code: 'INVALID_ARGUMENT' })
+        .and.have.property('message')
+        .that.includes('seqctl keys enable');
+      expect([cluster.ops.length, cluster.routeCount]).to.deep.equal([0, 2]);
+      const table = tableOf(2, ['a:1']);
+      cluster.table = { ...table, keySlots: withKeys(2).keySlots, runs: [...table.runs, ...table.runs] };
+      cluster.script = [{ seq: 1n }];
+      expect(await next('a')).to.equal(1n);
+    });
+
+    it('rejects and reports a number that is not above an earlier one', async () => {
+      cluster.table = withKeys(1);
+      cluster.script = [{ seq: 4n }, { seq: 4n }, { seq: 5n }];
+      expect([await next('a'), await next('a')]).to.deep.equal([4n, 5n]);
+      expect(violations.map(({ key, seq }) => [key, seq])).to.deep.equal([['a', 4n]]);
+    });
+
+    it('rejects an answer from an earlier epoch of its section', async () => {
+      cluster.table = withKeys(1);
+      cluster.script = [{ seq: 4n, epoch: 2n }, { seq: 5n }, { seq: 6n, epoch: 2n }];
+      expect([await next('a'), await next('a')]).to.deep.equal([4n, 6n]);
+    });
+
+    it('shares neither floor nor order with any uid', async () => {
+      // In a frame, slot 0 of the first key slots looks like the uid 2^32.
+      cluster.table = { ...withKeys(1), geometry: { firstUid: 2n ** 32n, lastUid: 2n ** 32n + 199n, uidsPerSection: 100 } };
+      cluster.script = [{ seq: 9n }, { seq: 1n }];
+      expect([await next('a'), await cluster.after(cluster.client.next(2 ** 32)), violations]).to.deep.equal([9n, 1n, []]);
+    });
+
+    it('accepts another hash only from a new generation', async () => {
+      const versions: unknown[] = [];
+      for (const table of [withKeys(1), withKeys(2, 1), withKeys(3, 1, 8)]) {
+        cluster.table = table;
+        cluster.script = ['lost', { seq: BigInt(table.version.value) }];
+        await next('a');
+        versions.push(cluster.client.status().routingVersion?.value);
+      }
+      expect(versions).to.deep.equal([1, 1, 3]);
+    });
+  });
+
+  it('refuses invalid arguments without sending anything', async () => {
+    const { client } = cluster;
+    const counter = client.uid(1);
+    const calls: (() => unknown)[] = [
+      ...['', 'x'.repeat(513), '\ud800', 42 as never].flatMap((key) => [() => client.key(key), () => client.nextManyKeys(['a', key])]),
+      ...['', 'é'.repeat(65), '\ud800'].flatMap((id) => [() => counter.reserve({ id }), () => counter.settle(id)]),
+      ...[-1, 1.5, '', 2n ** 63n, undefined as never].flatMap((after) => [() => counter.stable({ after }), () => counter.follow(after)]),
+      () => client.uid('ada'),
+      () => counter.write(undefined as never),
+      () => counter.stable({ after: 0, waitMs: -1 }),
+      () =>
+        client.watch([
+          { counter, after: 0 },
+          { counter: 1 as never, after: 0 },
+        ]),
+    ];
+    for (const call of calls) expect(await cluster.after(Promise.resolve().then(call)), String(call)).to.include({ code: 'INVALID_ARGUMENT' });
+    expect(cluster.routeCount).to.equal(0);
+  });
+});

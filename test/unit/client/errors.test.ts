@@ -1,0 +1,51 @@
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { inspect } from 'node:util';
+import { expect } from 'chai';
+import { SeqClient, type SeqError } from '../../../src/client/client.js';
+import { MemorySeqServer } from '../../../src/client/testing.js';
+import { expectIdle } from '../idle.js';
+import { ScriptedCluster } from './scripted-cluster.js';
+
+describe('a client at its start', () => {
+  it('warns once within a second, keeps trying, and fails in one sentence', async () => {
+    const warnings: string[] = [];
+    const cluster = new ScriptedCluster({ onWarning: (message) => warnings.push(message) });
+    cluster.isDown = true;
+    const call = cluster.client.next(1);
+    expect(await cluster.after(call, 999)).to.equal('pending');
+    expect(warnings.join()).to.include('ECONNREFUSED');
+    const error = (await cluster.after(call, 4_001)) as SeqError;
+    expect(inspect(error)).to.match(/^SeqError: .*5000 ms.*ECONNREFUSED \(TIMEOUT\)$/);
+    // This is how Node prints an uncaught error.
+    expect(inspect(error, { customInspect: false })).to.not.match(/^\s+at |undefined/m);
+    expect(error.cause).to.include({ code: 'UNAVAILABLE' });
+    expect(warnings).to.have.length(1);
+    await expectIdle(cluster.client, cluster.clock);
+  });
+
+  it('does not warn if the cluster responds soon', async () => {
+    const cluster = new ScriptedCluster({ onWarning: (message) => expect.fail(message) });
+    cluster.isDown = true;
+    cluster.script = [{ seq: 1n }];
+    cluster.clock.after(100, () => (cluster.isDown = false));
+    expect(await cluster.after(cluster.client.next(1), 2_000)).to.equal(1n);
+  });
+
+  it('names a port that speaks HTTP', async () => {
+    await using server = createServer().listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const endpoints = [`127.0.0.1:${(server.address() as AddressInfo).port}`];
+    expect(await SeqClient.connect({ endpoints, retry: { maxAttempts: 1 } }).catch(String)).to.include('this port speaks HTTP/1');
+  });
+
+  it('does not keep the process alive with an idle stream', async () => {
+    const socketCount = (): number => process.getActiveResourcesInfo().filter((name) => name === 'TCPSocketWrap').length;
+    await using server = await MemorySeqServer.start();
+    await using client = await SeqClient.connect({ endpoints: [server.address] });
+    const before = socketCount();
+    await client.next(1);
+    expect(socketCount()).to.be.at.most(before);
+  });
+});

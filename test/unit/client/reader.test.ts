@@ -1,0 +1,223 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../src/client/client.js';
+import { StableTracker, WAITING_MAX } from '../../../src/client/reader.js';
+import { POLL_EVERY_MS, POLLS_MAX } from '../../../src/client/transport/watch.js';
+import { stableAfterMsOf } from '../../../src/model/stable.js';
+import { RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
+import { WATCH_SILENCE_MAX_MS } from '../../../src/rpc/limits.js';
+import { errorToDetail } from '../../../src/rpc/status.js';
+import { expectIdle } from '../idle.js';
+import { VirtualClock } from '../virtual-clock.js';
+import { ScriptedCluster } from './scripted-cluster.js';
+import { tableOf } from './tables.js';
+
+const STRETCHED_MS = stableAfterMsOf({});
+
+describe('StableTracker', () => {
+  it('waits until the time has passed on all clocks', () => {
+    const [clock, tracker] = [new VirtualClock(), new StableTracker()];
+    const start = clock.now();
+    tracker.observe({ latest: 5n, latestStableInMs: 100 }, start);
+    for (const name of ['monoMs', 'wallMs', 'uptimeMs'] as const) tracker.advance({ ...start, [name]: start[name] + 500 });
+    expect(tracker.stable).to.equal(0n);
+    clock.advance(100);
+    expect([tracker.advance(clock.now()), tracker.stable]).to.deep.equal([undefined, 5n]);
+  });
+
+  it('is never early, and hardly late, with more answers than it keeps', () => {
+    const [clock, tracker] = [new VirtualClock(), new StableTracker()];
+    const waitMs = WAITING_MAX * 4;
+    for (let ms = 1; ms < waitMs * 3; ms++) {
+      clock.advance(1);
+      tracker.observe({ latest: BigInt(ms), latestStableInMs: waitMs }, clock.now());
+      expect(Number(tracker.stable)).to.be.within(ms - waitMs - 10, Math.max(0, ms - waitMs));
+    }
+  });
+
+  it('never goes back', () => {
+    const tracker = new StableTracker();
+    for (const stable of [5n, 3n]) tracker.observe({ stable, latest: 9n, latestStableInMs: 100 }, new VirtualClock().now());
+    expect(tracker.stable).to.equal(5n);
+  });
+});
+
+describe('client/reader', () => {
+  let cluster: ScriptedCluster;
+
+  beforeEach(() => {
+    cluster = new ScriptedCluster();
+  });
+
+  afterEach(() => expectIdle(() => cluster.client.close(), cluster.client, cluster.clock));
+
+  const known = (stable: bigint) => ({ seq: 9n, kind: RESULT_KIND.stable, stable, durationMs: 2_000 });
+  const stable = (options: { after: bigint; waitMs?: number; signal?: AbortSignal }) => cluster.client.uid(1).stable(options);
+
+  async function follow(after: bigint, signal?: AbortSignal): Promise<{ ranges: string[]; ended: Promise<unknown> }> {
+    const ranges: string[] = [];
+    const read = async (): Promise<void> => {
+      for await (const range of cluster.client.uid(1).follow(after, { signal })) ranges.push(`${range.after}-${range.upTo}`);
+    };
+    const ended = read().catch((error: unknown) => error);
+    await cluster.clock.elapse(20);
+    return { ranges, ended };
+  }
+
+  describe('stable', () => {
+    it('returns the larger of the cursor and the answer', async () => {
+      cluster.answer = () => known(5n);
+      expect(await cluster.after(Promise.all([stable({ after: 3n }), stable({ after: 7n })]))).to.deep.equal([5n, 7n]);
+      expect(await cluster.after(cluster.client.uid(1).stability({ after: 7n }))).to.deep.equal({ stable: 7n, latest: 9n, latestStableInMs: 2_000 });
+    });
+
+    it('does not echo the cursor when the owner does not know', async () => {
+      cluster.answer = () => ({ ...known(0n), kind: RESULT_KIND.stableUnknown });
+      expect(await cluster.after(cluster.client.uid(1).stability({ after: 7n, waitMs: 50 }), 50)).to.deep.equal({
+        latest: 9n,
+        latestStableInMs: 2_000,
+      });
+    });
+
+    it('waits the stretched write timeout with a server of 0.1.0', async () => {
+      cluster.hasWatch = false;
+      cluster.answer = () => ({ seq: 1n });
+      const call = stable({ after: 0n });
+      expect([await cluster.after(call, STRETCHED_MS - 1), await cluster.after(call, 1)]).to.deep.equal(['pending', 1n]);
+    });
+
+    it('advances for a caller that never waits, and keeps the cursors of readers apart', async () => {
+      cluster.answer = () => ({ seq: BigInt(cluster.ops.length) });
+      expect(await cluster.after(stable({ after: 50n, waitMs: 0 }), STRETCHED_MS)).to.equal(50n);
+      expect(await cluster.after(stable({ after: 0n, waitMs: 0 }))).to.equal(1n);
+    });
+
+    it('waits for news until it comes, the time is up, or the call is aborted', async () => {
+      const controller = new AbortController();
+      cluster.answer = () => known(5n);
+      const [short, long, aborted] = [{ waitMs: 10 }, { waitMs: 900 }, { waitMs: 900, signal: controller.signal }].map((options) =>
+        stable({ after: 5n, ...options }),
+      );
+      expect(await cluster.after(short!, 10)).to.equal(5n);
+      controller.abort();
+      expect(await cluster.after(aborted!)).to.include({ code: 'ABORTED' });
+      cluster.watch.tell({ stable: 6n });
+      expect(await cluster.after(long!)).to.equal(6n);
+      await expectIdle(cluster.client, cluster.clock);
+    });
+
+    it('never makes a floor of the latest number, which may be an upper bound', async () => {
+      cluster.script = [known(5n), known(5n)];
+      for (let call = 0; call < 2; call++) await cluster.after(stable({ after: 0n }));
+      expect(cluster.ops[1]?.frame.floors).to.deep.equal([]);
+    });
+
+    it('rejects a stable number above the latest', async () => {
+      cluster.script = [known(10n)];
+      expect(await cluster.after(stable({ after: 0n }))).to.include({ code: 'PROTOCOL' });
+      const { ended } = await follow(0n);
+      cluster.watch.tell({ stable: 10n, latest: 9n });
+      expect(await cluster.after(ended)).to.include({ code: 'PROTOCOL' });
+    });
+  });
+
+  describe('follow', () => {
+    it('yields adjacent ranges above its cursor, and ends with its signal', async () => {
+      const controller = new AbortController();
+      const { ranges, ended } = await follow(3n, controller.signal);
+      for (const number of [2n, 5n, 5n, 4n, 8n]) {
+        cluster.watch.tell({ stable: number, latest: 9n, latestStableInMs: 1_000 });
+        await cluster.clock.settle();
+      }
+      controller.abort();
+      expect([await cluster.after(ended), ranges, cluster.watch.watched.size]).to.deep.equal([undefined, ['3-5', '5-8'], 0]);
+      await expectIdle(cluster.client, cluster.clock);
+      cluster.watch.tell({});
+      expect(cluster.watch.isCancelled).to.equal(true);
+    });
+
+    it('waits no longer than one write timeout, however often owners change', async () => {
+      const { ranges } = await follow(0n);
+      for (let owner = 1; owner <= 5; owner++) {
+        cluster.watch.tell({ latest: BigInt(owner * 100), latestStableInMs: 1_800 });
+        cluster.table = tableOf(owner + 1, [`owner:${owner}`]);
+        if (owner % 2 === 0) cluster.watch.emit('error', new SeqError('UNAVAILABLE', 'killed'));
+        else cluster.watch.tell({ error: errorToDetail(new SeqError('NOT_OWNER', 'moved')) });
+        await cluster.clock.elapse(600);
+        expect([cluster.watch.address, ranges.length]).to.deep.equal([`owner:${owner}`, Math.max(0, owner - 2)]);
+      }
+    });
+
+    it('leaves an owner that has fallen silent', async () => {
+      await follow(0n);
+      await cluster.clock.elapse(2_000);
+      cluster.watch.emit('data', { events: [] });
+      cluster.table = tableOf(2, ['b:1']);
+      await cluster.clock.elapse(WATCH_SILENCE_MAX_MS - 1);
+      expect(cluster.watch.address).to.equal('a:1');
+      await cluster.clock.elapse(100);
+      expect(cluster.watch.address).to.equal('b:1');
+    });
+
+    it('outlasts outages before its first table and before a restore', async () => {
+      cluster.isDown = true;
+      const { ranges } = await follow(0n);
+      for (const generation of [7, 8]) {
+        await cluster.clock.elapse(20_000);
+        cluster.isDown = false;
+        cluster.table = tableOf(1, [`restored:${generation}`], generation);
+        await cluster.clock.elapse(1_000);
+        cluster.watch.tell({ stable: BigInt(generation) });
+        cluster.isDown = true;
+      }
+      await cluster.clock.settle();
+      expect(ranges).to.deep.equal(['0-7', '7-8']);
+    });
+
+    it('polls a server of 0.1.0, and watches again after its upgrade', async () => {
+      cluster.hasWatch = false;
+      cluster.answer = () => ({ seq: BigInt(cluster.ops.length) });
+      const { ranges } = await follow(0n);
+      await cluster.clock.elapse(STRETCHED_MS + POLL_EVERY_MS);
+      expect(ranges).to.deep.equal(['0-1', '1-2']);
+      cluster.hasWatch = true;
+      cluster.script = ['lost'];
+      await cluster.clock.elapse(POLLS_MAX * POLL_EVERY_MS);
+      expect(cluster.watches).to.have.length.above(1);
+    });
+
+    it('ends a pending next() on return and on close', async () => {
+      const [one, other] = [1, 2].map((uid) => cluster.client.uid(uid).follow(0));
+      const pending = Promise.all([one!.next(), other!.next()]);
+      await one!.return?.();
+      expect(cluster.client.underWay).to.include({ subscriptions: 1 });
+      await cluster.client.close();
+      expect((await pending).map(({ done }) => done)).to.deep.equal([true, true]);
+    });
+  });
+
+  describe('watch', () => {
+    it('uses one stream per owner, and joins the ranges that a slow consumer has not taken', async () => {
+      const { client } = cluster;
+      cluster.table = tableOf(
+        1,
+        Array.from({ length: 11 }, () => 'a:1'),
+      );
+      const watch = client.watch(Array.from({ length: 1_100 }, (_, uid) => ({ counter: client.uid(uid), after: 1 })));
+      await cluster.clock.elapse(20);
+      expect(cluster.watches.map(({ addCounts }) => addCounts)).to.deep.equal([[1_024, 76]]);
+      for (const number of [2n, 3n]) cluster.watch.tell({ stable: number });
+      expect([watch.delete(client.uid(0)), watch.delete(client.uid(0)), watch.size]).to.deep.equal([true, false, 1_099]);
+      expect((await watch.next()).value).to.deep.equal({ counter: client.uid(1), after: 1n, upTo: 3n });
+    });
+
+    it('throws for a counter that cannot be watched, or goes on with onError', async () => {
+      const { client } = cluster;
+      const counters = [client.uid(1), client.uid(5_000), client.key('a')].map((counter) => ({ counter, after: 0 }));
+      expect(await cluster.after(client.watch(counters).next(), 500)).to.include({ code: 'INVALID_ARGUMENT' });
+      const failed: unknown[] = [];
+      const watch = client.watch(counters, { onError: (_error, { uid, key }) => failed.push(uid ?? key) });
+      await cluster.clock.elapse(500);
+      expect([failed, watch.size]).to.deep.equal([[5_000n, 'a'], 1]);
+    });
+  });
+});

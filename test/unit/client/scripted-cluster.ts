@@ -1,0 +1,130 @@
+import { EventEmitter } from 'node:events';
+import { SeqClient, type SeqClientOptions, SeqError } from '../../../src/client/client.js';
+import type { RoutingTable } from '../../../src/model/routing.js';
+import { tableToWire } from '../../../src/rpc/codec/model.js';
+import type { OpsFrame, WatchCountersRequest, WatchedCounter, WatchEvent } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import type { Transport } from '../../../src/rpc/transport.js';
+import { SeededRandom } from '../seeded-random.js';
+import { VirtualClock } from '../virtual-clock.js';
+import { FakeStream } from './fake-stream.js';
+import { tableOf } from './tables.js';
+
+export interface SeenOp {
+  readonly address: string;
+  readonly kind: number;
+  readonly id: string;
+  readonly frame: OpsFrame;
+}
+
+/** Without `kind`, this is what a server of release 0.1.0 answers. */
+export interface Result {
+  readonly seq: bigint;
+  readonly kind?: number;
+  readonly durationMs?: number;
+  readonly stable?: bigint;
+  readonly epoch?: bigint;
+}
+
+/** A real client on a virtual clock, whose servers answer what the test tells them to. */
+export class ScriptedCluster {
+  readonly clock = new VirtualClock();
+  readonly client: SeqClient;
+  readonly ops: SeenOp[] = [];
+  readonly watches: FakeWatch[] = [];
+  table: RoutingTable = tableOf(1, ['a:1']);
+  routeCount = 0;
+  isDown = false;
+  hasWatch = true;
+  /** The results of the next operations. 'lost' gets no reply. */
+  script: (Result | 'lost')[] = [];
+  /** Answers once the script has run out. */
+  answer: (op: SeenOp) => Result | 'lost' = () => 'lost';
+
+  constructor(options: Partial<SeqClientOptions> = {}) {
+    const channel = ({ address }: { address: string }) => ({
+      call: () => this.#getRoute(),
+      duplexStream: ({ path }: { path: string }) => (path.endsWith('Watch') ? this.#watch(address) : this.#exchange(address)),
+      errorOf: (error: unknown) => error,
+      unanswered: () => undefined,
+      close: () => undefined,
+    });
+    this.client = SeqClient.lazy({
+      endpoints: ['a:1'],
+      clock: this.clock,
+      random: new SeededRandom(1),
+      wire: { channel } as unknown as Transport,
+      ...options,
+    });
+  }
+
+  /** The Watch stream that was opened last. */
+  get watch(): FakeWatch {
+    return this.watches.at(-1)!;
+  }
+
+  /** Lets time pass, and returns the call's value, its error, or 'pending'. */
+  async after(call: Promise<unknown>, forMs = 0): Promise<unknown> {
+    const outcome = call.catch((error: unknown) => error);
+    await this.clock.elapse(forMs);
+    return Promise.race([outcome, Promise.resolve('pending')]);
+  }
+
+  #getRoute(): Promise<object> {
+    this.routeCount += 1;
+    return this.isDown ? Promise.reject(new SeqError('UNAVAILABLE', 'connect ECONNREFUSED')) : Promise.resolve({ routing: tableToWire(this.table) });
+  }
+
+  #watch(address: string): FakeWatch {
+    const watch = new FakeWatch(address);
+    this.watches.push(watch);
+    if (this.isDown || !this.hasWatch)
+      this.clock.defer(() => watch.emit('error', new SeqError(this.isDown ? 'UNAVAILABLE' : 'PROTOCOL', 'no Watch')));
+    return watch;
+  }
+
+  #exchange(address: string): FakeStream {
+    const stream = new FakeStream();
+    stream.onFrame = (frame) => {
+      for (let at = 0; at < frame.uids.length + frame.keyEnds.length; at++) {
+        const id = Buffer.from(frame.reservationIds).toString('utf8', frame.reservationIdEnds[at - 1], frame.reservationIdEnds[at]);
+        const op = { address, kind: frame.kinds[at] ?? 0, id, frame };
+        this.ops.push(op);
+        const result = this.script.shift() ?? this.answer(op);
+        if (result === 'lost') continue;
+        const { seq, kind, durationMs = 0, stable = 0n, epoch = 1n } = result;
+        const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable] };
+        this.clock.defer(() => stream.reply({ id: frame.id, places: [at], seqs: [seq], epoch, ...details }));
+      }
+    };
+    return stream;
+  }
+}
+
+class FakeWatch extends EventEmitter {
+  readonly address: string;
+  readonly watched = new Map<number, WatchedCounter>();
+  readonly addCounts: number[] = [];
+  isCancelled = false;
+
+  constructor(address: string) {
+    super();
+    this.address = address;
+  }
+
+  write({ add, remove }: WatchCountersRequest): boolean {
+    this.addCounts.push(add.length);
+    for (const id of remove) this.watched.delete(id);
+    for (const counter of add) this.watched.set(counter.watchId, counter);
+    return true;
+  }
+
+  cancel(): void {
+    this.isCancelled = true;
+  }
+
+  /** Sends this event for every watched counter. */
+  tell(event: Partial<WatchEvent>): void {
+    const events = [...this.watched.keys()].map((watchId) => ({ watchId, latest: event.stable ?? 0n, latestStableInMs: 0, epoch: 1n, ...event }));
+    this.emit('data', { events });
+  }
+}
