@@ -21,6 +21,7 @@ nodeId: 1
 # Set this to join an existing cluster. A store with an empty data directory then never bootstraps. It waits for `seqctl
 # member add` or `member replace`, copies the data from the other stores, and votes once it has caught up.
 # Omit `nodeId`, set `advertise` and `peerAdvertise`, and use the cluster's `geometry`.
+# `seqctl member config` writes such a file.
 # Keep the key in the file afterwards. Default false, which means an initial member.
 # join: true
 
@@ -89,6 +90,14 @@ leaseMargin: 100ms
 # How much a raise adds to max_seq while a section's rate is unknown: 1 to 4294967296. Default 10000.
 # A crash skips at most what was raised and not used; a smaller value means more writes.
 raiseBy: 10000
+
+# How many counters the keys of a new cluster are hashed to: 0 to 2147483648. Fixed at bootstrap. With 0,
+# `seqctl keys enable` can create them later.
+# keySlots: 67108864
+
+# How long a writer may take from asking for a number until its record is visible: 100ms to 1h. After bootstrap it can
+# only be raised, with `seqctl lease set`.
+# writeTimeout: 10s
 
 # How many applied entries the log keeps: 1 to 1000000. Default 10000. A member that falls further behind receives a
 # snapshot.

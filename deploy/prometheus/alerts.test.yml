@@ -57,7 +57,7 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: Only 1 stores of set 's' can be reached, fewer than a majority
-              description: Without a majority no store leads.
+              description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
   # One store goes after 5 minutes.
@@ -145,7 +145,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, reason: wrongUuid }
             exp_annotations:
               summary: StoreSvr store-1 refuses a peer (wrongUuid)
-              description: A store of another cluster, with another data directory, or something that is no store.
+              description: A store of another cluster, with another data directory, or something that is not a store.
               runbook_url: docs/runbooks.md#seqsvrpeersrefused
 
   # From the 10th minute on every write takes between 0.1 and 0.2 s.
@@ -207,7 +207,7 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: No AllocSvr of set 's' serves
-              description: Every call for a number fails or waits.
+              description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrnothingserves
 
   # Its process is gone, so that there is no figure at all.
@@ -225,7 +225,7 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: No AllocSvr of set 's' serves
-              description: Every call for a number fails or waits.
+              description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
               runbook_url: docs/runbooks.md#seqsvrnothingserves
 
   # What a store says that does not lead does not count.
@@ -247,7 +247,7 @@ tests:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
               summary: Nobody serves 7 sections of set 's'
-              description: Calls for their uids wait. A takeover needs little more than one lease; this lasts for longer.
+              description: Calls for their uids fail or wait. 'seqctl arbiter status' says why there is no takeover.
               runbook_url: docs/runbooks.md#seqsvrsectionsunassigned
 
   # One of two AllocSvrs goes after 5 minutes.
@@ -319,7 +319,7 @@ tests:
           - exp_labels: { severity: info, set: s }
             exp_annotations:
               summary: Set 's' runs 2 versions of seqsvr
-              description: An upgrade was begun and not ended.
+              description: An upgrade is unfinished. 'seqctl cluster version' lists the nodes.
               runbook_url: docs/runbooks.md#seqsvrversionsdiffer
 
   # One alarm is enough.
@@ -335,7 +335,7 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: A caller of alloc-1 had seen a higher number than this owner handed out
-              description: A caller that lies, or a second owner of a section, which is what must never be.
+              description: The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
               runbook_url: docs/runbooks.md#seqsvrsecondowner
 
   # The counter of an application's client may be there for the first time with its first violation: no increase() would see that one.
@@ -367,7 +367,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: The lease of alloc-1 was never above half of what it usually is for 2 minutes
-              description: Renewals are late. When the lease ends it stops to serve.
+              description: Renewals are late. When the lease ends it stops serving.
               runbook_url: docs/runbooks.md#seqsvrleasenearend
 
   # It loses its lease once.
@@ -401,7 +401,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: '25% of the renewals of alloc-1 fail'
-              description: Four in a row that fail end a lease.
+              description: It stops serving if no renewal succeeds for a whole lease.
               runbook_url: docs/runbooks.md#seqsvrrenewalsfail
 
   # A wall clock that is set again and again.
@@ -515,7 +515,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1 }
             exp_annotations:
               summary: alloc-1 refuses calls or connections
-              description: There are more than its limits allow, or somebody opens them and does not go on.
+              description: Callers exceed a limit, lack a permission, or start calls that they never finish.
               runbook_url: docs/runbooks.md#seqsvrcallsrefused
 
   # 900 of 1,024 files open.
@@ -532,7 +532,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
-              summary: alloc-1 has 900 files open, more than 80 % of what it may
+              summary: alloc-1 has 900 files open, more than 80 % of its limit
               description: At the limit it accepts no connection, and a store cannot open its data.
               runbook_url: docs/runbooks.md#seqsvropenfiles
 
@@ -576,8 +576,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
-              summary: StoreSvr store-1 does not believe its data and counts for nothing
-              description: No vote, no acknowledgement, no read. A set of three bears no second loss now.
+              summary: StoreSvr store-1 is quarantined because its data is corrupt
+              description: A set of three cannot lose another store. 'seqctl member replace NAME' lets it rejoin.
               runbook_url: docs/runbooks.md#seqsvrstorequarantined
 
   # Once is enough.
@@ -592,8 +592,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
-              summary: Replicas of store-1 held another state after the same entry
-              description: A bug, or memory or a disk that lies. The odd one of three stops by itself; keep all data.
+              summary: Replicas of store-1 held different states after the same entry
+              description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
               runbook_url: docs/runbooks.md#seqsvrstatediffers
 
   # One write hangs.
@@ -609,7 +609,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: A write of store-1 took longer than an election
-              description: If it led, it handed over or gave up.
+              description: If it was the leader, it has stepped down.
               runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
   # A disk of 8 GiB fills, by 128 MiB a minute. One of unknown size says nothing.
@@ -631,7 +631,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: StoreSvr store-1 has 1GiB of disk left, less than 20 %
-              description: A store whose disk is full ends.
+              description: A store exits with ENOSPC when its disk is full.
               runbook_url: docs/runbooks.md#seqsvrdisklow
 
   # 256 MiB of 8 GiB are left.
@@ -649,7 +649,7 @@ tests:
           - exp_labels: { severity: critical, set: s, instance: store-1, job: seqsvr-store }
             exp_annotations:
               summary: StoreSvr store-1 has 256MiB of disk left, less than 5 %
-              description: A store whose disk is full ends.
+              description: A store exits with ENOSPC when its disk is full.
               runbook_url: docs/runbooks.md#seqsvrdisklow
 
   # The brake holds from the 5th minute on.
@@ -666,8 +666,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, set: s }
             exp_annotations:
-              summary: The arbiter of set 's' gives nothing away, for too many AllocSvrs fell silent at once
-              description: The fault is likely on its side. Sections of those that are really gone have no owner.
+              summary: The arbiter of set 's' is blocked and reassigns no sections
+              description: Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says which.
               runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
   # From the 10th minute on it is busy for 57 of 60 seconds.
@@ -683,7 +683,7 @@ tests:
           - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
             exp_annotations:
               summary: The one core of alloc-1 is 95% in use
-              description: What comes beyond it waits.
+              description: Any further load makes calls wait.
               runbook_url: docs/runbooks.md#seqsvreventloopfull
 
   # From the 10th minute on one request of ten fails.
@@ -737,7 +737,7 @@ tests:
           - exp_labels: { severity: warning, set: s }
             exp_annotations:
               summary: No store of set 's' has sent a backup for a day, or since it started
-              description: Without one a set whose disks are lost is lost.
+              description: Without a backup, the set cannot be restored if its disks are lost.
               runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
   # Answers of store-2 take 1 ms, and from the 20th minute on 200 ms; those of store-3 never do.
@@ -873,5 +873,99 @@ tests:
           - exp_labels: { severity: warning, set: s, job: seqsvr-store, instance: store-1, certificate: peerListen }
             exp_annotations:
               summary: Certificate 'peerListen' of store-1 ends in 13d 23h 30m 0s
-              description: From then on nobody believes it, and its open connections end.
+              description: Once it expires, new connections fail and open ones are closed.
               runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
+
+  # A pause from minute 5 is not blamed on silent AllocSvrs.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_arbiter_held{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '0x4 1x20'
+      - series: 'seqsvr_arbiter_paused{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '0x4 1x20'
+      - series: 'seqsvr_arbiter_active{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '1x25'
+    alert_rule_test:
+      - { alertname: SeqsvrArbiterPaused, eval_time: 8m, exp_alerts: [] }
+      - { alertname: SeqsvrArbiterHeld, eval_time: 11m, exp_alerts: [] }
+      - alertname: SeqsvrArbiterPaused
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s }
+            exp_annotations:
+              summary: An operator has paused the arbiter of set 's'
+              description: The sections of a failed AllocSvr get no new owner until 'seqctl arbiter resume'.
+              runbook_url: docs/runbooks.md#seqsvrarbiterpaused
+
+  # A recovery in minute 5. The other set has always had one store.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_raft_members{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '3x4 1x20'
+      - series: 'seqsvr_raft_members{set="t", job="seqsvr-store", instance="only"}'
+        values: '1x25'
+    alert_rule_test:
+      - { alertname: SeqsvrLoneStore, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrLoneStore
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s }
+            exp_annotations:
+              summary: Set 's' has only one store left
+              description: If its disk fails, the set is lost. 'seqctl member config' prepares further stores.
+              runbook_url: docs/runbooks.md#seqsvrlonestore
+
+  # The certificate of Prometheus has 13 days left from minute 15.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_certificate_left_seconds{set="s", job="seqsvr-store", instance="store-1", certificate="caller:monitor/prometheus"}'
+        values: '1296000x14 1123200x20'
+      - series: 'seqsvr_certificate_left_seconds{set="s", job="seqsvr-alloc", instance="alloc-1", certificate="caller:monitor/prometheus"}'
+        values: '1296000x14 1123200x20'
+    alert_rule_test:
+      - { alertname: SeqsvrCallerCertificateExpiry, eval_time: 14m, exp_alerts: [] }
+      - { alertname: SeqsvrCertificateExpiry, eval_time: 30m, exp_alerts: [] }
+      - alertname: SeqsvrCallerCertificateExpiry
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s, certificate: 'caller:monitor/prometheus' }
+            exp_annotations:
+              summary: Certificate 'caller:monitor/prometheus' expires in 13d 0h 0m 0s
+              description: That caller is then locked out. If it is Prometheus, every node will appear to be down.
+              runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
+
+  # One writer dies in minute 3. From minute 15 reservations stay open all the time.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_alloc_stable_lag_seconds{set="s", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '0 0 0 10 0x10 9x20'
+      - series: 'seqsvr_alloc_write_timeout_seconds{set="s", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '10x35'
+    alert_rule_test:
+      - { alertname: SeqsvrStableTrails, eval_time: 8m, exp_alerts: [] }
+      - alertname: SeqsvrStableTrails
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s, instance: alloc-1, job: seqsvr-alloc }
+            exp_annotations:
+              summary: Readers of alloc-1 trail by up to 9s
+              description: Writers keep reserving numbers that they settle late or never, so readers get new records late.
+              runbook_url: docs/runbooks.md#seqsvrstabletrails
+
+  # From minute 15 one write in eleven is late.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_alloc_settles_total{set="s", job="seqsvr-alloc", instance="alloc-1", outcome="in_time"}'
+        values: '0+1000x35'
+      - series: 'seqsvr_alloc_settles_total{set="s", job="seqsvr-alloc", instance="alloc-1", outcome="late"}'
+        values: '0+1x14 100+100x20'
+    alert_rule_test:
+      - { alertname: SeqsvrLateWriters, eval_time: 14m, exp_alerts: [] }
+      - alertname: SeqsvrLateWriters
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: s }
+            exp_annotations:
+              summary: More than 1 % of the writes in set 's' exceed the write timeout
+              description: A late record must be stored again under a new number, or readers may miss it.
+              runbook_url: docs/runbooks.md#seqsvrstabletrails

@@ -28,7 +28,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Only {{ $value }} stores of set '{{ $labels.set }}' can be reached, fewer than a majority
-          description: Without a majority no store leads.
+          description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
           runbook_url: docs/runbooks.md#seqsvrinsufficientstores
 
       - alert: SeqsvrStoreDown
@@ -39,6 +39,15 @@ groups:
           summary: StoreSvr {{ $labels.instance }} cannot be scraped
           description: A set of three stores goes on with two, and stops with one.
           runbook_url: docs/runbooks.md#seqsvrstoredown
+
+      - alert: SeqsvrLoneStore
+        expr: max by (set) (seqsvr_raft_members) == 1 and max by (set) (max_over_time(seqsvr_raft_members[7d])) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Set '{{ $labels.set }}' has only one store left
+          description: If its disk fails, the set is lost. 'seqctl member config' prepares further stores.
+          runbook_url: docs/runbooks.md#seqsvrlonestore
 
       - alert: SeqsvrStoreApart
         expr: seqsvr_raft_has_leader == 0 and on (set) max by (set) (seqsvr_raft_has_leader) == 1
@@ -73,7 +82,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: StoreSvr {{ $labels.instance }} refuses a peer ({{ $labels.reason }})
-          description: A store of another cluster, with another data directory, or something that is no store.
+          description: A store of another cluster, with another data directory, or something that is not a store.
           runbook_url: docs/runbooks.md#seqsvrpeersrefused
 
       - alert: SeqsvrFsyncSlow
@@ -128,8 +137,8 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: StoreSvr {{ $labels.instance }} does not believe its data and counts for nothing
-          description: No vote, no acknowledgement, no read. A set of three bears no second loss now.
+          summary: StoreSvr {{ $labels.instance }} is quarantined because its data is corrupt
+          description: A set of three cannot lose another store. 'seqctl member replace NAME' lets it rejoin.
           runbook_url: docs/runbooks.md#seqsvrstorequarantined
 
       - alert: SeqsvrStateDiffers
@@ -137,8 +146,8 @@ groups:
         for: 0m
         labels: { severity: critical }
         annotations:
-          summary: Replicas of {{ $labels.instance }} held another state after the same entry
-          description: A bug, or memory or a disk that lies. The odd one of three stops by itself; keep all data.
+          summary: Replicas of {{ $labels.instance }} held different states after the same entry
+          description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
           runbook_url: docs/runbooks.md#seqsvrstatediffers
 
       - alert: SeqsvrDiskStalls
@@ -147,7 +156,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A write of {{ $labels.instance }} took longer than an election
-          description: If it led, it handed over or gave up.
+          description: If it was the leader, it has stepped down.
           runbook_url: docs/runbooks.md#seqsvrfsyncslow
 
       - alert: SeqsvrDiskLow
@@ -156,7 +165,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: StoreSvr {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, less than 20 %
-          description: A store whose disk is full ends.
+          description: A store exits with ENOSPC when its disk is full.
           runbook_url: docs/runbooks.md#seqsvrdisklow
 
       - alert: SeqsvrDiskFull
@@ -165,7 +174,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: StoreSvr {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, less than 5 %
-          description: A store whose disk is full ends.
+          description: A store exits with ENOSPC when its disk is full.
           runbook_url: docs/runbooks.md#seqsvrdisklow
 
   - name: seqsvr-placement
@@ -178,16 +187,19 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: No AllocSvr of set '{{ $labels.set }}' serves
-          description: Every call for a number fails or waits.
+          description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
           runbook_url: docs/runbooks.md#seqsvrnothingserves
 
+      # Stores of release 0.1.0 do not report expired sections.
       - alert: SeqsvrSectionsUnassigned
-        expr: max by (set) (seqsvr_arbiter_sections_unassigned and on (set, instance) seqsvr_arbiter_active == 1) > 0
+        expr: |
+          max by (set) ((seqsvr_arbiter_sections_unassigned + seqsvr_arbiter_sections_expired or seqsvr_arbiter_sections_unassigned)
+            and on (set, instance) seqsvr_arbiter_active == 1) > 0
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: Nobody serves {{ $value }} sections of set '{{ $labels.set }}'
-          description: Calls for their uids wait. A takeover needs little more than one lease; this lasts for longer.
+          description: Calls for their uids fail or wait. 'seqctl arbiter status' says why there is no takeover.
           runbook_url: docs/runbooks.md#seqsvrsectionsunassigned
 
       - alert: SeqsvrAllocDown
@@ -223,16 +235,25 @@ groups:
         labels: { severity: info }
         annotations:
           summary: Set '{{ $labels.set }}' runs {{ $value }} versions of seqsvr
-          description: An upgrade was begun and not ended.
+          description: An upgrade is unfinished. 'seqctl cluster version' lists the nodes.
           runbook_url: docs/runbooks.md#seqsvrversionsdiffer
 
+      - alert: SeqsvrArbiterPaused
+        expr: max by (set) (seqsvr_arbiter_paused and seqsvr_arbiter_active == 1) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: An operator has paused the arbiter of set '{{ $labels.set }}'
+          description: The sections of a failed AllocSvr get no new owner until 'seqctl arbiter resume'.
+          runbook_url: docs/runbooks.md#seqsvrarbiterpaused
+
       - alert: SeqsvrArbiterHeld
-        expr: max by (set) (seqsvr_arbiter_held) == 1
+        expr: max by (set) (seqsvr_arbiter_held unless seqsvr_arbiter_paused == 1) == 1
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: The arbiter of set '{{ $labels.set }}' gives nothing away, for too many AllocSvrs fell silent at once
-          description: The fault is likely on its side. Sections of those that are really gone have no owner.
+          summary: The arbiter of set '{{ $labels.set }}' is blocked and reassigns no sections
+          description: Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says which.
           runbook_url: docs/runbooks.md#seqsvrarbiterheld
 
   - name: seqsvr-leases
@@ -243,7 +264,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: A caller of {{ $labels.instance }} had seen a higher number than this owner handed out
-          description: A caller that lies, or a second owner of a section, which is what must never be.
+          description: The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
           runbook_url: docs/runbooks.md#seqsvrsecondowner
 
       - alert: SeqsvrMonotonicityViolation
@@ -263,7 +284,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The lease of {{ $labels.instance }} was never above half of what it usually is for 2 minutes
-          description: Renewals are late. When the lease ends it stops to serve.
+          description: Renewals are late. When the lease ends it stops serving.
           runbook_url: docs/runbooks.md#seqsvrleasenearend
 
       - alert: SeqsvrLeaseLost
@@ -281,7 +302,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $value | humanizePercentage }} of the renewals of {{ $labels.instance }} fail'
-          description: Four in a row that fail end a lease.
+          description: It stops serving if no renewal succeeds for a whole lease.
           runbook_url: docs/runbooks.md#seqsvrrenewalsfail
 
       - alert: SeqsvrClockJumps
@@ -312,6 +333,26 @@ groups:
           summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.instance }} wait for a raise of max_seq'
           description: The early sign of trouble. Windows end before the next raise is committed.
           runbook_url: docs/runbooks.md#seqsvradvanceblocking
+
+      - alert: SeqsvrStableTrails
+        expr: avg_over_time(seqsvr_alloc_stable_lag_seconds[5m]) > 0.5 * seqsvr_alloc_write_timeout_seconds
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Readers of {{ $labels.instance }} trail by up to {{ $value | humanizeDuration }}
+          description: Writers keep reserving numbers that they settle late or never, so readers get new records late.
+          runbook_url: docs/runbooks.md#seqsvrstabletrails
+
+      - alert: SeqsvrLateWriters
+        expr: |
+          sum by (set) (rate(seqsvr_alloc_settles_total{outcome="late"}[5m]))
+            > 0.01 * sum by (set) (rate(seqsvr_alloc_settles_total[5m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 1 % of the writes in set '{{ $labels.set }}' exceed the write timeout
+          description: A late record must be stored again under a new number, or readers may miss it.
+          runbook_url: docs/runbooks.md#seqsvrstabletrails
 
       - alert: SeqsvrAdvanceSlow
         expr: instance:seqsvr_alloc_advance_duration_seconds:p99_rate5m > 0.25
@@ -372,7 +413,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} refuses calls or connections'
-          description: There are more than its limits allow, or somebody opens them and does not go on.
+          description: Callers exceed a limit, lack a permission, or start calls that they never finish.
           runbook_url: docs/runbooks.md#seqsvrcallsrefused
 
       - alert: SeqsvrOpenFiles
@@ -380,17 +421,26 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} has {{ $value }} files open, more than 80 % of what it may'
+          summary: '{{ $labels.instance }} has {{ $value }} files open, more than 80 % of its limit'
           description: At the limit it accepts no connection, and a store cannot open its data.
           runbook_url: docs/runbooks.md#seqsvropenfiles
 
       - alert: SeqsvrCertificateExpiry
-        expr: seqsvr_certificate_left_seconds < 14 * 86400
+        expr: seqsvr_certificate_left_seconds{certificate!~"caller:.+"} < 14 * 86400
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: Certificate '{{ $labels.certificate }}' of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
-          description: From then on nobody believes it, and its open connections end.
+          description: Once it expires, new connections fail and open ones are closed.
+          runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
+
+      - alert: SeqsvrCallerCertificateExpiry
+        expr: max by (set, certificate) (seqsvr_certificate_left_seconds{certificate=~"caller:.+"}) < 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Certificate '{{ $labels.certificate }}' expires in {{ $value | humanizeDuration }}
+          description: That caller is then locked out. If it is Prometheus, every node will appear to be down.
           runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
 
       - alert: SeqsvrEventLoopFull
@@ -399,7 +449,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The one core of {{ $labels.instance }} is {{ $value | humanizePercentage }} in use
-          description: What comes beyond it waits.
+          description: Any further load makes calls wait.
           runbook_url: docs/runbooks.md#seqsvreventloopfull
 
       - alert: SeqsvrHttpFails
@@ -431,7 +481,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: No store of set '{{ $labels.set }}' has sent a backup for a day, or since it started
-          description: Without one a set whose disks are lost is lost.
+          description: Without a backup, the set cannot be restored if its disks are lost.
           runbook_url: docs/runbooks.md#seqsvrbackuptooold
 
       # From the file that `seqctl snapshot schedule --metrics-file` writes for a node exporter.

@@ -76,8 +76,10 @@ export interface ClusterView {
   readonly alarmCount: number;
   readonly routingVersion: Version;
   readonly nodes: readonly NodeView[];
-  /** The number of sections that no AllocSvr serves. `undefined` if no store responded. */
+  /** The number of sections without an owner in the routing table. `undefined` if no store responded. */
   readonly unassignedCount: number | undefined;
+  /** The number of sections that are not served because their owner's lease has expired. Only a leader knows it. */
+  readonly expiredCount: number | undefined;
   /** `undefined` unless the arbiter is paused. `since` is an ISO time, if the store knows it. */
   readonly pause: { readonly reason: string; readonly since: string | undefined } | undefined;
   /** The command for the most urgent problem. `undefined` if nothing needs attention. */
@@ -130,6 +132,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
   const problems = [
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
     ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
+    ...(leader?.expiredCount ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`] : []),
     ...nodes.flatMap(problemOf),
     ...(pause === undefined ? [] : [pauseText(pause)]),
     ...(isLoneSurvivor(known) ? ['only one store is left after a recovery: if its disk fails, the cluster is lost'] : []),
@@ -142,6 +145,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     routingVersion: versionToWire(table.version),
     nodes,
     unassignedCount: known?.unassignedCount,
+    expiredCount: leader?.expiredCount,
     pause,
     next:
       stepToServe(leader, nodes) ??
@@ -169,7 +173,9 @@ function stepToServe(leader: StoreStatus | undefined, nodes: readonly NodeView[]
   }
   if (leader.pause !== undefined) return { command: 'seqctl arbiter resume', why: 'once the reason for the pause is over' };
   if (!nodes.some(({ state }) => state === 'serving' || state === 'noLease')) return startStep(down('alloc') ?? { name: 'an AllocSvr' });
-  return leader.unassignedCount > 0 ? { command: 'seqctl arbiter status', why: 'to see why sections get no owner' } : undefined;
+  return leader.unassignedCount + (leader.expiredCount ?? 0) > 0
+    ? { command: 'seqctl arbiter status', why: 'to see why sections get no owner' }
+    : undefined;
 }
 
 /** The next step that restores redundancy. Stores come first in `nodes`, so they are repaired first. */

@@ -52,7 +52,9 @@ export interface StoreReading {
   readonly isArbiter: boolean;
   /** An operator has paused the arbiter, as applied here. */
   readonly isPaused?: boolean;
-  /** Sections without an owner. The leader also counts those whose owner is gone or has no lease. */
+  /** Counts the sections whose owner's lease has expired. It is lazy, because each metric takes its own reading. */
+  readonly expiredCount?: () => number;
+  /** Sections without an owner, as applied here. */
   readonly unassignedCount: number;
   readonly version: Version;
   readonly peers: PeerReading;
@@ -205,10 +207,11 @@ function addStateGauges(metrics: Metrics, read: () => StoreReading | undefined):
   });
   gauge('seqsvr_arbiter_active', 'Whether this node is the arbiter (1) or not (0).', ({ isArbiter }) => bit(isArbiter));
   gauge('seqsvr_arbiter_paused', 'Whether an operator has paused the arbiter (1) or not (0).', ({ isPaused }) => bit(isPaused === true));
+  gauge('seqsvr_arbiter_sections_unassigned', 'Sections without an owner, as applied here.', ({ unassignedCount }) => unassignedCount);
   gauge(
-    'seqsvr_arbiter_sections_unassigned',
-    'Sections without an owner; the leader includes those of failed owners.',
-    ({ unassignedCount }) => unassignedCount,
+    'seqsvr_arbiter_sections_expired',
+    "Sections not served because their owner's lease has expired; 0 on all but the leader.",
+    ({ expiredCount }) => expiredCount?.() ?? 0,
   );
   gauge('seqsvr_route_generation', 'Generation of the routing table, as applied here.', ({ version }) => version.generation);
   gauge('seqsvr_route_version', 'Version of the routing table within its generation, as applied here.', ({ version }) => version.value);

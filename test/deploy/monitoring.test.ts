@@ -3,8 +3,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { stringify } from 'yaml';
+import { flagsIn } from '../../src/cli/command.js';
+import { runProgram } from '../../src/cli/program.js';
 import { projectRoot } from '../project-root.js';
-import { alerts, expectations, metricsIn, panelExpressions, recordings, shownMetrics } from './monitoring.js';
+import { alerts, expectations, metricsIn, panelExpressions, recordings, runbooks, shownMetrics } from './monitoring.js';
 import { need, run } from './tools.js';
 
 /** What Prometheus itself adds for each target. */
@@ -38,19 +40,36 @@ describe('what is delivered for Prometheus and Grafana', function () {
   });
 
   it('has a runbook for each alert, and for no other', () => {
-    const text = readFileSync(join(projectRoot, 'docs/runbooks.md'), 'utf8');
-    const sections = new Map([...text.matchAll(/^## (\w+)\n\n(.*)$/gm)].map(([, name = '', first = '']) => [name.toLowerCase(), first]));
+    const sections = runbooks();
     const named = new Set<string>();
     for (const { alert, labels, annotations } of alerts()) {
       const [page, anchor = ''] = annotations.runbook_url.split('#');
       expect(page, alert).to.equal('docs/runbooks.md');
-      expect(sections.get(anchor)?.toLowerCase(), `${alert}: its section says how severe it is`).to.match(
-        new RegExp(`^\\*\\*.*\\b${labels.severity}\\b.*\\*\\*`),
-      );
+      expect(sections.get(anchor)?.text.split('\n')[2]?.toLowerCase(), `the severity of ${alert}`).to.include(labels.severity);
       named.add(anchor);
     }
     expect([...named]).to.have.members([...sections.keys()]);
-    for (const [, target = ''] of text.matchAll(/\]\(#(\w+)\)/g)) expect(sections, target).to.include.keys(target);
+  });
+
+  it('leads from each anchor of the index to a symptom, a cause and numbered commands', () => {
+    const index = readFileSync(join(projectRoot, 'docs/runbooks.md'), 'utf8');
+    const sections = runbooks();
+    for (const [anchor, { page, text }] of sections) {
+      expect(index).to.match(new RegExp(`^### ${anchor}\n\n.*\\(runbooks/${page}#${anchor}\\)`, 'im'));
+      expect(text).to.match(/\*\*What you see:\*\* .+\n\n\*\*Cause:\*\* .+\n\n1\. [^]*`seq(ctl|svr) /);
+      for (const [link, to = page, target = ''] of text.matchAll(/\]\((\w+\.md)?#(\w+)\)/g)) expect(sections.get(target)?.page, link).to.equal(to);
+    }
+  });
+
+  it('has runbooks whose commands and flags exist', async () => {
+    const commands = [...runbooks().values()].flatMap(({ text }) => [...text.matchAll(/`seq(?:ctl|svr) ([a-z]+(?: [a-z][a-z-]*)?)([^`]*)`/g)]);
+    expect(commands.length).to.be.above(50);
+    for (const [whole, words = '', rest = ''] of commands) {
+      let help = '';
+      await runProgram([...words.split(' '), '--help'], { name: 'seqctl', output: { out: (text) => void (help += text), talk: () => undefined } });
+      expect(help, whole).to.include(`seqctl ${words}`);
+      expect(flagsIn(help), whole).to.include.members(rest.match(/(?<= --)[a-z-]+/g) ?? []);
+    }
   });
 
   it('has a dashboard whose expressions Prometheus can parse', function () {
@@ -94,7 +113,7 @@ describe('what is delivered for Prometheus and Grafana', function () {
 
   it('asks for values of a label that the metric has', async () => {
     const shown = await shownMetrics();
-    const asked = expressions().flatMap(({ expr }) => [...expr.matchAll(/(seqsvr_\w+)\{[^}]*?\b(result|reason|kind)="([^"]+)"/g)]);
+    const asked = expressions().flatMap(({ expr }) => [...expr.matchAll(/(seqsvr_\w+)\{[^}]*?\b(result|reason|kind|outcome)="([^"]+)"/g)]);
     expect(asked.length).to.be.greaterThan(4);
     for (const [whole, name = '', label = '', value = ''] of asked) {
       const samples = [...(shown.get(name)?.samples.keys() ?? [])];

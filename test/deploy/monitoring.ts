@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { z } from 'zod';
@@ -31,6 +31,17 @@ export const recordings = (root?: string): z.infer<typeof recording>[] =>
   group(recording)
     .parse(readYaml('deploy/prometheus/recording.yml', root))
     .groups.flatMap(({ rules }) => rules);
+
+/** Every runbook by its anchor. `page` is its file in docs/runbooks. */
+export function runbooks(): ReadonlyMap<string, { readonly page: string; readonly text: string }> {
+  const folder = join(projectRoot, 'docs/runbooks');
+  return new Map(
+    readdirSync(folder).flatMap((page) => {
+      const [, ...sections] = readFileSync(join(folder, page), 'utf8').split(/^## /m);
+      return sections.map((text) => [text.slice(0, text.indexOf('\n')).toLowerCase(), { page, text }] as const);
+    }),
+  );
+}
 
 /** What alerts.test.yml expects of each alert: whether some test has it fire, and some has it quiet. */
 export function expectations(): ReadonlyMap<string, ReadonlySet<'fires' | 'quiet'>> {

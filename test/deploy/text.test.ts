@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { projectRoot } from '../project-root.js';
+import { runbooks } from './monitoring.js';
 import { need, run } from './tools.js';
 
 describe('files of the deployment', () => {
@@ -12,10 +13,14 @@ describe('files of the deployment', () => {
     expect(code).to.equal(0);
   });
 
-  for (const page of ['deploy/README.md', 'docs/runbooks.md']) {
+  for (const page of [
+    'deploy/README.md',
+    'docs/runbooks.md',
+    ...new Set([...runbooks().values()].map((runbook) => `docs/runbooks/${runbook.page}`)),
+  ]) {
     it(`${page} links to files that exist`, () => {
       const links = [...readFileSync(join(projectRoot, page), 'utf8').matchAll(/\]\((?!https?:|#)([^)#]+)/g)].map(([, target = '']) => target);
-      expect(links).to.have.length.greaterThan(1);
+      expect(links).to.have.length.greaterThan(0);
       for (const target of links) expect(existsSync(join(projectRoot, page, '..', target)), target).to.equal(true);
     });
   }

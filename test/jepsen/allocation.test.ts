@@ -58,7 +58,7 @@ describe('sections whose owner is in trouble', function () {
         const place = ALLOCS.includes(name) ? name : 'stores';
         return { host: network.hostOf(place), prefix: network.prefixOf(place), env: name === VICTIM ? fakeClock(name) : {} };
       },
-      storeConfig: { geometry, raiseBy: 2_000, ...times },
+      storeConfig: { geometry, keySlots: 0, raiseBy: 2_000, ...times },
       allocConfig: { renewEvery: '300ms' },
     });
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: WORKERS, seed: 7 });

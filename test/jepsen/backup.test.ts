@@ -21,7 +21,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
-    cluster = await TestCluster.start({ allocs: 2, storeConfig: { geometry } });
+    cluster = await TestCluster.start({ allocs: 2, storeConfig: { geometry, keySlots: 0 } });
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 2, seed: 7 });
   });
 
@@ -141,7 +141,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
   });
 
   it('goes on under another id, twice, with a bump that was worked out and one that was given', async () => {
-    const first = await TestCluster.start({ allocs: 2, storeConfig: { geometry } });
+    const first = await TestCluster.start({ allocs: 2, storeConfig: { geometry, keySlots: 0 } });
     clusters.push(first);
     await load(first, 1);
     const snapshot = first.path('a.snap');
@@ -180,7 +180,7 @@ describe('a cluster that is backed up, destroyed and restored', function () {
   });
 
   async function prepared(): Promise<TestCluster> {
-    const cluster = await TestCluster.prepare({ allocs: 2, storeConfig: { geometry } });
+    const cluster = await TestCluster.prepare({ allocs: 2, storeConfig: { geometry, keySlots: 0 } });
     clusters.push(cluster);
     return cluster;
   }

@@ -13,7 +13,7 @@ import { RouteServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { NodeProcess, PROGRAM } from './node-process.js';
 import { freePorts } from './ports.js';
 import type { ProxyRoute } from './proxy.js';
-import { until } from './until.js';
+import { pause, until } from './until.js';
 
 const ASK_LIMIT_MS = 1_000;
 const LEADER_LIMIT_MS = 20_000;
@@ -278,6 +278,12 @@ export class TestCluster {
       const statuses = await Promise.all(running.map((name) => this.allocStatus(name)));
       return (unassignedCount === 0 && statuses.every(({ isServing, sectionCount }) => isServing && sectionCount > 0)) || undefined;
     });
+  }
+
+  /** Waits until the lease that an AllocSvr holds now has run out. Throws unless it has obtained a newer one. */
+  async outlastLease(name: string): Promise<void> {
+    await pause(Number((await this.allocStatus(name)).leaseLeftMs) + 100);
+    if (!(await this.allocStatus(name)).isServing) fail(`${name} has not renewed its lease`);
   }
 
   /** For a failed test: what each node said last. */

@@ -1,38 +1,43 @@
 import { once } from 'node:events';
+import { optional } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
+import { pause } from './until.js';
 
-/** A thousand clients have two processors to share: the servers must not turn them away, however long that takes. */
-const PATIENCE_MS = 30_000;
-
-/** What a process of the crowd is told. */
+/** The work of one process of a crowd. */
 export interface CrowdOrder {
   readonly endpoints: readonly string[];
-  /** The uids of its clients, one each. */
+  /** The clients use consecutive uids, starting with this one. */
   readonly firstUid: number;
   readonly clientCount: number;
+  /** The clients arrive evenly over this time. 0 means all at once. */
+  readonly overMs: number;
+  /** Defaults to the client's own default. */
+  readonly timeoutMs?: number;
 }
 
-/** What became of one client's first number. */
+/** The outcome of one client's first call. */
 export interface FirstNumber {
+  /** Counted from when the client was due, so that a busy process cannot hide a delay. */
   readonly tookMs: number;
   readonly error?: string;
 }
 
-/** One process of many clients, each with connections of its own. They stay until the process is told to end. */
-const [{ endpoints, firstUid, clientCount }] = (await once(process, 'message')) as [CrowdOrder];
-const clients: SeqClient[] = [];
-const firstNumber = async (uid: bigint): Promise<bigint> => {
-  const client = await SeqClient.connect({ endpoints: [...endpoints], timeoutMs: PATIENCE_MS });
-  clients.push(client);
-  return client.next(uid);
-};
-const begin = async (at: number): Promise<FirstNumber> => {
-  const beganMs = performance.now();
-  const error = await firstNumber(BigInt(firstUid + at)).then(
-    () => undefined,
-    (cause: unknown) => String(cause),
-  );
-  return { tookMs: performance.now() - beganMs, ...(error === undefined ? {} : { error }) };
-};
-process.send?.(await Promise.all(Array.from({ length: clientCount }, (_, at) => begin(at))));
 process.once('disconnect', () => process.exit(0));
+process.send?.('ready');
+const [{ endpoints, firstUid, clientCount, overMs, timeoutMs }] = (await once(process, 'message')) as [CrowdOrder];
+const clients: SeqClient[] = [];
+const startMs = performance.now();
+process.send?.(await Promise.all(Array.from({ length: clientCount }, (_, at) => arrive(at))));
+
+async function arrive(at: number): Promise<FirstNumber> {
+  const dueMs = startMs + (overMs * at) / clientCount;
+  if (overMs > 0) await pause(Math.max(0, dueMs - performance.now()));
+  try {
+    const client = await SeqClient.connect({ endpoints, ...optional('timeoutMs', timeoutMs) });
+    clients.push(client);
+    await client.next(firstUid + at);
+    return { tookMs: performance.now() - dueMs };
+  } catch (error) {
+    return { tookMs: performance.now() - dueMs, error: String(error) };
+  }
+}

@@ -1,13 +1,10 @@
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
-import { fileURLToPath } from 'node:url';
 import { expect } from 'chai';
 import { TestCluster } from './cluster.js';
-import type { CrowdOrder, FirstNumber } from './crowd-client.js';
+import { runCrowd } from './crowd.js';
 
 const CLIENTS = 1_000;
-const PROCESSES = 4;
-const CLIENT = fileURLToPath(new URL('./crowd-client.js', import.meta.url));
+/** The machine may be busy. `npm run scale -- --clients 1000` checks the goal of 5 s. */
+const PATIENCE_MS = 30_000;
 
 /** A load balancer, a NAT or one machine with many workers: a server sees one address, and a thousand clients that mean well. */
 describe('a real cluster with many clients behind one address', function () {
@@ -22,25 +19,8 @@ describe('a real cluster with many clients behind one address', function () {
     await cluster?.dispose();
   });
 
-  async function crowd(): Promise<readonly FirstNumber[]> {
-    const ofEach = CLIENTS / PROCESSES;
-    const members = await Promise.all(
-      Array.from({ length: PROCESSES }, async (_, at) => {
-        const member = fork(CLIENT);
-        const order: CrowdOrder = { endpoints: cluster.endpoints, firstUid: at * ofEach, clientCount: ofEach };
-        member.send(order);
-        const [told] = (await once(member, 'message')) as [readonly FirstNumber[]];
-        return { member, told };
-      }),
-    );
-    const ends = members.map(({ member }) => once(member, 'exit'));
-    for (const { member } of members) member.disconnect();
-    await Promise.all(ends);
-    return members.flatMap(({ told }) => told);
-  }
-
   it(`turns none of ${CLIENTS} away that come at once`, async () => {
-    const numbers = await crowd();
+    const numbers = await runCrowd({ endpoints: cluster.endpoints, clientCount: CLIENTS, overMs: 0, timeoutMs: PATIENCE_MS });
     const errors = numbers.flatMap(({ error }) => error ?? []);
     console.log(`      the last one had its number after ${Math.round(Math.max(...numbers.map(({ tookMs }) => tookMs)))} ms`);
     expect([...new Set(errors)]).to.deep.equal([]);

@@ -37,7 +37,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
-    cluster = await TestCluster.start({ storeConfig: { geometry, raiseBy: RAISE_BY } });
+    cluster = await TestCluster.start({ storeConfig: { geometry, keySlots: 0, raiseBy: RAISE_BY } });
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: WORKERS, seed: 42 });
   });
 

@@ -31,7 +31,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * 100 - 1, uidsPerSection: 100 };
-    cluster = await TestCluster.startStores({ storeConfig: { geometry, keepLogEntries: KEEP_LOG_ENTRIES } });
+    cluster = await TestCluster.startStores({ storeConfig: { geometry, keySlots: 0, keepLogEntries: KEEP_LOG_ENTRIES } });
     load = await StoreLoad.start({ endpoints: cluster.storeNames.map((name) => cluster.addressOf(name)), seed: 7, workers: WORKERS });
   });
 

@@ -39,7 +39,7 @@ describe('a real cluster under load, and what its operators plan', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
-    cluster = await TestCluster.start({ storeConfig: { geometry, raiseBy: 2_000 } });
+    cluster = await TestCluster.start({ storeConfig: { geometry, keySlots: 0, raiseBy: 2_000 } });
     steady = await Steady.start({ endpoints: cluster.endpoints, uids, history, clients: CLIENTS });
     await pause(QUIET_MS);
   });

@@ -31,8 +31,8 @@ describe('seqctl against real clusters under load', function () {
     const geometry = { firstUid: 0, lastUid: LAST_UID, uidsPerSection: UIDS_PER_SECTION };
     const second = { firstUid: LAST_UID + 1, lastUid: LAST_UID + 300, uidsPerSection: UIDS_PER_SECTION };
     [cluster, west] = await Promise.all([
-      TestCluster.start({ stores: 1, storeConfig: { geometry } }),
-      TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry: second } }),
+      TestCluster.start({ stores: 1, storeConfig: { geometry, keySlots: 0 } }),
+      TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry: second, keySlots: 0 } }),
     ]);
     // So few that no section is called 50 times a second: then all weigh the same, and a third of them is a third of the load.
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 2, seed: 4 });

@@ -72,6 +72,12 @@ export class Proxy {
     for (const link of this.#links) link.apply(faults);
   }
 
+  /** Silently drops the traffic of all open connections, as a restarted firewall does. Returns their number. */
+  forget(): number {
+    for (const link of this.#links) link.forget();
+    return this.#links.size;
+  }
+
   close(): void {
     for (const server of this.#servers) server.close();
     for (const link of this.#links) link.end(false);
@@ -118,6 +124,10 @@ class Link {
     }
     this.#faults = faults;
     for (const pipe of this.#pipes) pipe.hold(faults.held?.some(({ from, to }) => from === pipe.way.from && to === pipe.way.to) ?? false);
+  }
+
+  forget(): void {
+    for (const { input } of this.#pipes) input.removeAllListeners('data').resume();
   }
 
   /** `isReset`: both ends see a reset. */

@@ -26,7 +26,7 @@ describe('AllocSvrs under a supervisor', function () {
 
   before(async () => {
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
-    cluster = await TestCluster.startWorkers({ workers: WORKERS, storeConfig: { geometry, raiseBy: 2_000 } });
+    cluster = await TestCluster.startWorkers({ workers: WORKERS, storeConfig: { geometry, keySlots: 0, raiseBy: 2_000 } });
     workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 4, seed: 3 });
     await until('the load flows', 30_000, () => history.operations.length > 200 || undefined);
     workload.expectFaults();

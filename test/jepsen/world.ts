@@ -83,6 +83,7 @@ export class World {
         front: (name, route) => wires.front(name, route),
         storeConfig: {
           geometry: { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION },
+          keySlots: 0,
           raiseBy: 2_000,
           ...TIMES,
         },

@@ -9,6 +9,27 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
     to: 'isSecret(key)',
     test: ['daemon/debug-pages.test.ts', 'without paths'],
   }),
+  mutant('status-ignores-pause', {
+    rule: 'a paused arbiter makes the cluster degraded',
+    file: 'telemetry/cluster-health.ts',
+    from: '[pauseText(pause)]',
+    to: '[]',
+    test: ['cli/commands/cluster-view.test.ts', 'while the arbiter is paused'],
+  }),
+  mutant('status-blames-single-store', {
+    rule: 'a cluster that was founded with one store is healthy',
+    file: 'telemetry/cluster-health.ts',
+    from: 'store?.isRecovered === true',
+    to: 'store !== undefined',
+    test: ['cli/commands/cluster-view.test.ts', 'only after a recovery'],
+  }),
+  mutant('status-misses-expired-owner', {
+    rule: 'sections of a dead owner count as not served',
+    file: 'telemetry/cluster-health.ts',
+    from: '(leader.expiredCount ?? 0)',
+    to: '0',
+    test: ['cli/commands/cluster-view.test.ts', 'stay with a dead owner'],
+  }),
   mutant('http-gone-before-its-node', {
     rule: 'requests are served until the drain is over: load balancers learn late',
     file: 'daemon/alloc.ts',

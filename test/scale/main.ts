@@ -1,7 +1,9 @@
+import yargs from 'yargs';
 import { DEFAULT_RAISE_AHEAD_MS, Preallocator } from '../../src/alloc/counters/preallocator.js';
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
 import { planAssignment, planForcedRebalance } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
+import { parseDurationMs } from '../../src/base/duration.js';
 import { type Seq, type Slot, toEpoch, toSectionId, toSeq } from '../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, waitMsOf } from '../../src/model/lease.js';
 import { diffTables, patchTable } from '../../src/model/routing-delta.js';
@@ -9,6 +11,9 @@ import { RoutingIndex, type RoutingTable } from '../../src/model/routing.js';
 import { deltaToWire, tableToWire } from '../../src/rpc/codec/model.js';
 import { RoutingDelta, RoutingTable as TableMessage } from '../../src/rpc/gen/seqsvr/v1/common.js';
 import { recordOf } from '../../src/store/state/records.js';
+import { TestCluster } from '../jepsen/cluster.js';
+import { runCrowd } from '../jepsen/crowd.js';
+import { DEFAULT_SECTIONS, liveStop } from '../jepsen/planned-stop.js';
 import { plannedStop } from './planned-stop.js';
 import { ScaledSet } from './set.js';
 
@@ -163,28 +168,77 @@ function sectionLoad(): void {
   goal('a section of 100,000 untouched uids loads', loadMs < 1, `${loadMs.toFixed(3)} ms (goal: under 1 ms)`);
 }
 
-console.log(`2^32 uids, ${ALLOCS} AllocSvrs, 3 StoreSvrs: the real planner, codec and state machine, no network, no disk`);
-const fresh = new ScaledSet(ALLOCS);
-console.log(`${fresh.state.sections.length} sections of 100,000 uids`);
-fresh.dealOut();
-failover('as it is dealt out: neighbours together', fresh);
-const scattered = new ScaledSet(ALLOCS);
-scattered.scatter(1);
-failover('as bad as it gets: every section with somebody else than its neighbour', scattered);
-steadyState(fresh);
-sectionLoad();
-console.log('\na planned stop of one of three AllocSvrs');
-for (const [sectionCount, usedCount] of [
-  [42_950, 1_000],
-  [42_950, 10_000],
-  [1_000_000, 1_000],
-] as const) {
-  const { sections, usedSections, entries, entryBytes, workMs, longestMs } = plannedStop({ sectionCount, usedCount });
-  line(
-    `${sections} sections, ${usedSections} of its own in use`,
-    `${entries} entries of ${bytes(entryBytes)} together; ${ms(workMs)} of work, the longest step ${ms(longestMs)}`,
-  );
-  goal(`longest step of a planned stop, ${sections} sections and ${usedCount} in use`, longestMs < 50, `${ms(longestMs)} (goal: under 50 ms)`);
+function inProcess(): void {
+  console.log(`2^32 uids, ${ALLOCS} AllocSvrs, 3 StoreSvrs: the real planner, codec and state machine, no network, no disk`);
+  const fresh = new ScaledSet(ALLOCS);
+  console.log(`${fresh.state.sections.length} sections of 100,000 uids`);
+  fresh.dealOut();
+  failover('as it is dealt out: neighbours together', fresh);
+  const scattered = new ScaledSet(ALLOCS);
+  scattered.scatter(1);
+  failover('as bad as it gets: every section with somebody else than its neighbour', scattered);
+  steadyState(fresh);
+  sectionLoad();
+  console.log('\na planned stop of one of three AllocSvrs');
+  for (const [sectionCount, usedCount] of [
+    [42_950, 1_000],
+    [42_950, 10_000],
+    [1_000_000, 1_000],
+  ] as const) {
+    const { sections, usedSections, entries, entryBytes, workMs, longestMs } = plannedStop({ sectionCount, usedCount });
+    line(
+      `${sections} sections, ${usedSections} of its own in use`,
+      `${entries} entries of ${bytes(entryBytes)} together; ${ms(workMs)} of work, the longest step ${ms(longestMs)}`,
+    );
+    goal(`longest step of a planned stop, ${sections} sections and ${usedCount} in use`, longestMs < 50, `${ms(longestMs)} (goal: under 50 ms)`);
+  }
 }
+
+async function crowd({ clientCount, overMs }: { readonly clientCount: number; readonly overMs: number }): Promise<void> {
+  const title = `${clientCount} clients ${overMs === 0 ? 'at once' : `over ${overMs / 1_000} s`}`;
+  console.log(`${title}, from one address, with default timeouts: 3 real StoreSvrs and 3 AllocSvrs`);
+  const cluster = await TestCluster.start({ storeConfig: { awaitAllocs: 3 } });
+  const results = await runCrowd({ endpoints: cluster.endpoints, clientCount, overMs }).finally(() => cluster.dispose());
+  const times = results.map(({ tookMs }) => tookMs);
+  const errors = results.flatMap(({ error }) => error ?? []);
+  const slowestMs = Math.max(...times);
+  line('time to the first number: median, slowest', `${ms(median(times))}, ${ms(slowestMs)}`);
+  if (errors[0] !== undefined) line('first error', errors[0]);
+  goal(`failed calls, ${title}`, errors.length === 0, `${errors.length} (goal: 0)`);
+  if (overMs === 0) goal(`slowest first number, ${title}`, slowestMs <= 5_000, `${ms(slowestMs)} (goal: within 5 s)`);
+}
+
+async function stop({ sectionCount, usedCount }: { readonly sectionCount: number; readonly usedCount: number }): Promise<void> {
+  console.log(`SIGTERM to one of 3 real AllocSvrs: ${sectionCount} sections, ${usedCount} of them in use`);
+  const { tookMs, exitCode, callCount, slowestCallMs, failed, jumped, turns } = await liveStop({ sectionCount, usedCount });
+  const goalSeconds = sectionCount <= DEFAULT_SECTIONS ? 3 : 10;
+  const turnMs = Math.max(...turns.map(({ longestMs }) => longestMs));
+  line('calls during and right after the stop, and the slowest', `${callCount}, ${ms(slowestCallMs)}`);
+  for (const { name, longestMs } of turns) line(`longest event loop turn of ${name}`, ms(longestMs));
+  goal('clean stop', exitCode === 0 && tookMs <= goalSeconds * 1_000, `${ms(tookMs)}, exit code ${exitCode} (goal: within ${goalSeconds} s)`);
+  goal('failed calls', failed.length === 0, `${failed.length} (goal: 0)`);
+  goal('uids that jumped', jumped.size === 0, `${jumped.size} (goal: 0)`);
+  goal('longest event loop turn', turnMs <= 50, `${ms(turnMs)} (goal: at most 50 ms)`);
+}
+
+const flags = yargs(process.argv.slice(2))
+  .usage('npm run scale -- [options]\n\nWithout options, measures the planner, codec and state machine in one process.')
+  .options({
+    clients: { type: 'number', requiresArg: true, describe: 'Connect this many clients to a real cluster' },
+    over: { type: 'string', implies: 'clients', describe: 'Spread their arrival over this time, such as 10s (default: all at once)' },
+    stop: { type: 'boolean', conflicts: 'clients', describe: 'Stop one of three real AllocSvrs under load' },
+    sections: { type: 'number', implies: 'stop', describe: `Sections of the set (default: ${DEFAULT_SECTIONS})` },
+    used: { type: 'number', implies: 'stop', describe: 'Sections in use; a third belong to the AllocSvr that stops (default: 1000)' },
+  })
+  .check(({ clients = 1, sections = DEFAULT_SECTIONS, used = 1_000 }) => {
+    if (![clients, sections, used].every((count) => Number.isInteger(count) && count > 0)) return 'counts must be whole numbers from 1';
+    return used <= sections || `--used must be at most --sections, got ${used} and ${sections}`;
+  })
+  .version(false)
+  .strict()
+  .parseSync();
+if (flags.clients !== undefined) await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
+else if (flags.stop) await stop({ sectionCount: flags.sections ?? DEFAULT_SECTIONS, usedCount: flags.used ?? 1_000 });
+else inProcess();
 console.log(`\n${goals.join('\n')}`);
 process.exitCode = goals.some((text) => text.startsWith('MISS')) ? 1 : 0;

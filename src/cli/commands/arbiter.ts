@@ -1,3 +1,4 @@
+import { hostname } from 'node:os';
 import type { Argv } from 'yargs';
 import { isoTime } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
@@ -16,6 +17,8 @@ import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
 const HISTORY_LIMIT = '50';
+/** The longest reason that a store accepts. */
+const REASON_MAX = 200;
 
 /** `seqctl arbiter ...` */
 export function arbiterCommand(streams: Streams, choose: Choose): Command {
@@ -110,7 +113,7 @@ const HISTORY_COLUMNS: readonly Column<HistoryRow>[] = [
 function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> {
   return withSession(args, streams, async ({ finder }) => {
     const answer = await fetchArbiter(finder);
-    const { term, heldBackBy, unassignedCount, movingCount } = answer;
+    const { term, heldBackBy, unassignedCount, expiredCount, movingCount } = answer;
     const policy = policyFromWire(answer.policy);
     const lease = { ...leaseTermsFromWire(answer.lease), waitMs: answer.lease?.waitMs ?? 0 };
     const plan = answer.plan.map(moveRow);
@@ -118,12 +121,13 @@ function arbiterStatus(args: ConnectionArgs, streams: Streams): Promise<number> 
     const facts = [
       `term ${term}: ${heldBackBy === '' ? 'nothing holds it back' : `HELD BACK: ${heldBackBy}`}`,
       `${unassignedCount} sections without an owner, ${movingCount} on their way`,
+      ...(expiredCount ? [`${expiredCount} sections are not served: their owner's lease has expired`] : []),
       policyText(policy),
       leaseText(lease),
       '',
     ];
     const next = plan.length === 0 ? '' : `\nplanned moves:\n${renderTable(MOVE_COLUMNS, plan, args.output)}`;
-    const body = { term, heldBackBy, unassignedCount, movingCount, policy, lease, plan, allocs };
+    const body = { term, heldBackBy, unassignedCount, expiredCount, movingCount, policy, lease, plan, allocs };
     print(streams.output, args.output, {
       kind: 'ArbiterStatus',
       body,
@@ -168,13 +172,24 @@ function arbiterPause(
       await confirm({ consequence, word: 'pause', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     }
     const policy = isChange
-      ? await setPolicy(finder, { ...before, isPaused: args.isPaused }, reasonFor(args.isPaused ? 'pause' : 'resume', args.reason))
+      ? await setPolicy(
+          finder,
+          { ...before, isPaused: args.isPaused },
+          args.isPaused ? signed(reasonFor('pause', args.reason)) : reasonFor('resume', args.reason),
+        )
       : before;
     if (policy.isPaused) streams.output.talk("no sections are reassigned, not even those of a failed AllocSvr, until 'seqctl arbiter resume'");
     const word = policy.isPaused ? 'paused' : 'not paused';
     print(streams.output, args.output, { kind: 'Policy', body: { policy }, table: `the arbiter is ${word}${isChange ? '' : ', as before'}\n` });
     return EXIT.ok;
   });
+}
+
+/** Appends the operator's login and machine, so that colleagues know whom to ask. It is a hint, not an authentication. */
+function signed(reason: string): string {
+  const { SUDO_USER, USER, USERNAME } = process.env;
+  const text = `${reason}, by ${SUDO_USER ?? USER ?? USERNAME ?? 'unknown'}@${hostname()}`;
+  return text.length <= REASON_MAX ? text : reason;
 }
 
 export function historyRow({ number, atUnixMs, term, kind, sectionCount, version, reason }: AuditRecord): HistoryRow {

@@ -112,7 +112,7 @@ export async function inspect(args: ConnectionArgs): Promise<Inspection> {
   });
 }
 
-export function tableOf(view: ClusterView, format: Format): string {
+function tableOf(view: ClusterView, format: Format): string {
   const head = `cluster ${view.clusterId} is ${view.health}, routing version ${showVersion(view.routingVersion)}\n`;
   const alarms = view.alarmCount === 0 ? [] : [`alarms: ${view.alarmCount}; 'seqctl alarm list' shows them`];
   const problems = [...view.problems, ...alarms].map((problem) => `  ${problem}\n`).join('');

@@ -175,7 +175,7 @@ function addConfig(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
         .positional('name', { type: 'string', demandOption: true, describe: 'Name of the store' })
         .positional('addr', { type: 'string', describe: 'Its host:port (default: the address that it had)' })
         .option('out', { type: 'string', demandOption: true, describe: 'Output file (must not exist)', requiresArg: true })
-        .option('from', { type: 'string', describe: 'Config file of any store, from which to copy TLS and timing settings', requiresArg: true })
+        .options({ from: { type: 'string', describe: 'Config file of any store, from which to copy TLS and timing settings', requiresArg: true } })
         .option('peer-address', { type: 'string', describe: 'Its host:port for other StoreSvrs (default: as before, or PORT+10)', requiresArg: true })
         .option('data-dir', { type: 'string', describe: 'Its data directory (default: as in --from, or /var/lib/seqsvr/NAME)', requiresArg: true })
         .example('$0 member config store-2 --from store-2.yaml --out new.yaml', 'Prepare store-2 to rejoin after its disk was replaced')

@@ -107,6 +107,40 @@ describe('cluster view', () => {
     expect(problems).to.deep.equal(['3 of 42950 sections have no owner', 'alloc-2 holds no lease']);
   });
 
+  it('is degraded while the arbiter is paused, and says since when and why', () => {
+    const { health, problems } = view(store(1, { pause: { reason: 'new switch', sinceUnixMs: 1_000n } }), ...all.slice(1));
+    expect(health).to.equal('degraded');
+    expect(problems.join()).to.match(/paused since 1970-01-01T00:00:01.* \(new switch\)/);
+  });
+
+  it('is degraded by a lone store only after a recovery', () => {
+    const members = [member(STORES[0]!), member(STORES[1]!, { role: 'learner' })];
+    expect(view(store(1, { members, isRecovered: true }), store(2), alloc(1), alloc(2)).health).to.equal('degraded');
+    expect(view(store(1, { members }), store(2), alloc(1), alloc(2)).health).to.equal('healthy');
+    expect(view(store(1, { isRecovered: true }), ...all.slice(1)).health).to.equal('healthy');
+  });
+
+  const steps: readonly [string, NodeAnswer[], string | undefined][] = [
+    ['nothing is wrong', [], undefined],
+    [
+      'a pause keeps sections without an owner',
+      [store(1, { unassignedCount: 3, pause: { reason: '', sinceUnixMs: 0n } }), silent('a:1')],
+      'seqctl arbiter resume',
+    ],
+    ['sections have no owner', [store(1, { unassignedCount: 3 })], 'seqctl arbiter status'],
+    ['sections stay with a dead owner', [store(1, { expiredCount: 3 }), silent('a:1')], 'seqctl arbiter status'],
+    ['a store is down', [silent('s:2')], 'seqsvr start --config FILE'],
+    ['no AllocSvr runs', [store(1, { unassignedCount: 3 }), silent('a:1'), silent('a:2')], 'seqsvr start --config FILE'],
+    ['no store leads', [store(1, { raftRole: 'candidate' })], 'seqctl member list -o wide'],
+    ['a store has lost its data', [store(2, { nodeUuid: 'v' })], 'seqctl member replace store-2'],
+    ['an AllocSvr has no lease', [alloc(1, { isServing: false })], 'seqctl check network'],
+  ];
+  for (const [what, changed, command] of steps) {
+    it(`suggests ${command ?? 'nothing'} when ${what}`, () => {
+      expect(view(...all.map((one) => changed.find(({ address }) => address === one.address) ?? one)).next?.command).to.equal(command);
+    });
+  }
+
   it('is unavailable when no AllocSvr serves', () => {
     expect(view(store(1), store(2), store(3), silent('a:1'), alloc(2, { isServing: false })).health).to.equal('unavailable');
   });

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { systemRandom } from '../../../../src/base/random.js';
+import { defaultDays } from '../../../../src/cli/commands/cert.js';
 import { init, initFiles, type InitOptions, parseNamed } from '../../../../src/cli/commands/init.js';
 import { loadConfig, parseConfig } from '../../../../src/config/config.js';
 import { CONFIG_SCHEMAS } from '../../../../src/config/schema.js';
@@ -46,6 +47,14 @@ describe('init', () => {
       advertise: '10.0.0.1:7091',
       stores: ['10.0.0.1:7071', '10.0.0.2:7071', '10.0.0.3:7071'],
     });
+  });
+
+  it('gives each node an admin port that no other port collides with, unless told not to', () => {
+    const adminsOf = (change: Partial<InitOptions>) =>
+      initFiles({ ...OPTIONS, ...change }).map(({ name, text }) => parseConfig(text, name).adminListen);
+    const stores = parseNamed('--peers', 'a=127.0.0.1:7000,b=127.0.0.1:7100,c=127.0.0.1:7001');
+    expect(adminsOf({ stores })).to.deep.equal([7099, 7200, 7101, 7119, 7220, 7121].map((port) => `127.0.0.1:${port}`));
+    expect([...new Set(adminsOf({ hasAdminPorts: false }))]).to.deep.equal([undefined]);
   });
 
   it('has every key in every file, those that are not given with their defaults as comments', () => {
@@ -116,6 +125,10 @@ describe('init', () => {
         }
         expect(tls?.peer === undefined).to.equal(role === 'alloc');
       }
+      const expiryOf = (name: string): string => new X509Certificate(readFileSync(join(out, 'tls', name, `${name}.crt`))).validTo;
+      expect(expiryOf('admin')).to.equal(expiryOf('a'));
+      const caCert = join(out, 'tls/roots/callers/ca.crt');
+      expect((['client', 'admin', 'monitor'] as const).map((role) => defaultDays({ role, caCert }, systemClock))).to.deep.equal([90, 365, 365]);
       const roots = ['callers', 'peers'].map((name) => readFileSync(join(out, 'tls/roots', name, 'ca.crt'), 'utf8'));
       expect(roots[0]).not.to.equal(roots[1]);
       expect(await failureOf(init({ ...args, out, isTls: true, insecure: false }, to)))

@@ -1,0 +1,94 @@
+import { promises as dns } from 'node:dns';
+import { expect } from 'chai';
+import { SeqClient } from '../../src/client/client.js';
+import { splitAddress } from '../../src/model/address.js';
+import { TestCluster } from './cluster.js';
+import { Proxy, type ProxyRoute } from './proxy.js';
+
+const GOAL_MS = 1_500;
+const [OLD_HOST, NEW_HOST] = ['127.0.0.1', '127.0.0.2'];
+
+const firewall = (): Proxy => new Proxy({ place: 'node', sourceOf: () => 'caller' });
+
+describe('a real cluster behind firewalls that forget connections', function () {
+  this.timeout(60_000);
+  // A stalled client deliberately waits longer, so a busy machine can spoil one measurement.
+  this.retries(2);
+  const [atStore, atAlloc] = [firewall(), firewall()];
+  const { lookup, resolveTxt } = dns;
+  let cluster: TestCluster;
+  let client: SeqClient;
+  let allocRoute: ProxyRoute;
+  let endpoint: string;
+  let resolvedHost = OLD_HOST;
+
+  before(async () => {
+    cluster = await TestCluster.prepare({
+      stores: 1,
+      allocs: 1,
+      placeOf: () => ({ host: OLD_HOST, listenHost: OLD_HOST }),
+      front: (name, route) => {
+        if (name === 'store-1') return atStore.open(route);
+        allocRoute = route;
+        return atAlloc.open(route);
+      },
+    });
+    endpoint = `localhost:${splitAddress(cluster.addressOf('alloc-1')).port}`;
+    cluster.editConfig('alloc-1', (config) => ({ ...config, advertise: endpoint }));
+    await cluster.startAll();
+    // The test stands in for the name server of this process.
+    Object.assign(dns, { lookup: async () => [{ address: resolvedHost, family: 4 }], resolveTxt: async () => [] });
+  });
+
+  beforeEach(async () => {
+    resolvedHost = OLD_HOST;
+    atAlloc.apply({});
+    client = await SeqClient.connect({ endpoints: [endpoint] });
+    await client.next(1);
+  });
+
+  afterEach(() => client?.close());
+
+  after(async () => {
+    Object.assign(dns, { lookup, resolveTxt });
+    await cluster?.dispose();
+    for (const proxy of [atStore, atAlloc]) proxy.close();
+  });
+
+  it('keeps the lease of the AllocSvr', async () => {
+    expect(atStore.forget()).to.be.above(0);
+    await cluster.outlastLease('alloc-1');
+    expect(cluster.logHas('alloc-1', 'renewalFailed'), 'the fault was felt').to.equal(true);
+    expect(cluster.logHas('alloc-1', 'leaseLost')).to.equal(false);
+  });
+
+  it('gives a client a number within 1.5 s', async () => {
+    expect(atAlloc.forget()).to.be.above(0);
+    await expectNumberInTime();
+  });
+
+  it("gives a client a number within 1.5 s when the AllocSvr's name gets another address and the old one falls silent", async function () {
+    // Other systems have only one loopback address by default.
+    if (process.platform !== 'linux') this.skip();
+    const moved = firewall();
+    try {
+      await moved.open({ ...allocRoute, host: NEW_HOST });
+      atAlloc.apply({
+        held: [
+          { from: 'caller', to: 'node' },
+          { from: 'node', to: 'caller' },
+        ],
+      });
+      resolvedHost = NEW_HOST;
+      await expectNumberInTime();
+    } finally {
+      moved.close();
+    }
+  });
+
+  async function expectNumberInTime(): Promise<void> {
+    const beganMs = performance.now();
+    await client.next(1);
+    expect(performance.now() - beganMs).to.be.below(GOAL_MS);
+  }
+});
