@@ -34,7 +34,7 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
   seq: {
     summary: 'Allocate and read sequence numbers',
     load: async () => (await import('./commands/seq.js')).seqCommand,
-    subcommands: ['next', 'current', 'tail'],
+    subcommands: ['next', 'current', 'stable', 'tail'],
     seeAlso: ['route show', 'bench'],
   },
   cluster: {

@@ -127,7 +127,7 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
 }
 
 /** Identifies a counter, in the form in which JSON output names it. */
-export type CounterName = { readonly uid: Uid; readonly key?: undefined } | { readonly key: string; readonly uid?: undefined };
+export type CounterName = { readonly uid: bigint; readonly key?: undefined } | { readonly key: string; readonly uid?: undefined };
 
 export interface CounterArgs extends ConnectionArgs {
   readonly counter: CounterName;

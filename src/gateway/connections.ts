@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
 import type { UnderWay } from '../base/under-way.js';
 import { AbuseTracker } from '../rpc/server/abuse-tracker.js';
 import type { GatewayLimits } from './limits.js';
@@ -12,6 +13,9 @@ import { type HttpResponse, jsonText, PreparedJson } from './response.js';
  * that is slightly ahead costs its address about one fault, and a 64 KiB flood of requests costs 50 to 100.
  */
 const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
+
+/** The retry delay suggested for a long poll that found no room. */
+const LONG_POLL_RETRY_AFTER_MS = 1_000;
 
 /** Connection counters since the gateway started. */
 export interface ConnectionStats {
@@ -42,6 +46,9 @@ export class Connections {
   readonly #requestsBySocket = new Map<Socket, Set<HttpRequest>>();
   /** The requests that have passed start(). */
   readonly #started = new Set<HttpRequest>();
+  /** The long polls that are waiting, with their callers. */
+  readonly #parked = new Map<HttpRequest, string>();
+  readonly #parkedCountByCaller = new Map<string, number>();
   readonly #draining = new WeakSet<Socket>();
   /** Connections that were closed for pipelining too far, with their addresses. */
   readonly #offenders = new WeakMap<Socket, string>();
@@ -61,6 +68,8 @@ export class Connections {
       requests: this.#inFlightCount,
       startedRequests: this.#started.size,
       requestsOfConnections: [...this.#requestsBySocket.values()].reduce((sum, requests) => sum + requests.size, 0),
+      longPolls: this.#parked.size,
+      callersWithLongPolls: this.#parkedCountByCaller.size,
       bodyBytes: this.#bodyBytesInFlight,
       connectionsWithoutSocket: Math.max(this.stats.openCount, sockets.length) - sockets.filter(({ destroyed }) => !destroyed).length,
     };
@@ -131,6 +140,23 @@ export class Connections {
     return true;
   }
 
+  /**
+   * Moves a started request from the limits for requests in flight to those for long polls, so that its wait takes no
+   * room from other requests. Throws RESOURCE_EXHAUSTED at a limit, and ABORTED if the client has disconnected.
+   */
+  park(httpRequest: HttpRequest, caller: string): void {
+    if (!this.#started.has(httpRequest)) throw new SeqError('ABORTED', 'the client disconnected', { definite: true });
+    const { longPollsMax, longPollsPerCallerMax } = this.#limits;
+    const count = this.#parkedCountByCaller.get(caller) ?? 0;
+    if (this.#parked.size >= longPollsMax || count >= longPollsPerCallerMax) {
+      const rule = `a gateway holds at most ${longPollsMax} long polls, and ${longPollsPerCallerMax} for one caller`;
+      throw new SeqError('RESOURCE_EXHAUSTED', `${rule}: retry later, or ask without waitMs`, { retryAfterMs: LONG_POLL_RETRY_AFTER_MS });
+    }
+    this.#leaveInFlight(httpRequest);
+    this.#parked.set(httpRequest, caller);
+    this.#parkedCountByCaller.set(caller, count + 1);
+  }
+
   /** Accounts for a request that Node parsed from data that it had read before the connection was closed. */
   discard(socket: Socket): void {
     const address = this.#offenders.get(socket);
@@ -198,10 +224,23 @@ export class Connections {
   /** Releases a request. Idempotent, because both the response and the socket report its end. */
   #end(httpRequest: HttpRequest, pipeline: Set<HttpRequest>): void {
     if (!pipeline.delete(httpRequest)) return;
+    const caller = this.#parked.get(httpRequest);
+    if (caller === undefined) this.#leaveInFlight(httpRequest);
+    else this.#unpark(httpRequest, caller);
+    if (pipeline.size === 0 && this.#draining.has(httpRequest.socket)) httpRequest.socket.destroySoon();
+  }
+
+  #leaveInFlight(httpRequest: HttpRequest): void {
     this.#started.delete(httpRequest);
     this.#inFlightCount -= 1;
     this.#bodyBytesInFlight -= this.#bodyBytesOf(httpRequest);
-    if (pipeline.size === 0 && this.#draining.has(httpRequest.socket)) httpRequest.socket.destroySoon();
+  }
+
+  #unpark(httpRequest: HttpRequest, caller: string): void {
+    this.#parked.delete(httpRequest);
+    const count = (this.#parkedCountByCaller.get(caller) ?? 1) - 1;
+    if (count === 0) this.#parkedCountByCaller.delete(caller);
+    else this.#parkedCountByCaller.set(caller, count);
   }
 
   /** No more than `bodyBytesMax` of a body is ever read. */

@@ -1,8 +1,9 @@
 import { SeqError, show } from '../base/errors.js';
 import { SECTIONS_MAX } from '../model/geometry.js';
 import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../model/ids.js';
-import { RANGE_COUNT_MAX } from '../rpc/limits.js';
-import { ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.js';
+import { KEY_BYTES_MAX, parseKey } from '../model/keys.js';
+import { RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../rpc/limits.js';
+import { GATEWAY_LIMITS, ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.js';
 
 /** JSON Schema in the dialect of OpenAPI 3.1. */
 export type JsonSchema = Readonly<Record<string, unknown>>;
@@ -31,12 +32,21 @@ const UID_PATTERN = '^(0|[1-9]\\d{0,19})$';
 
 export const UID_SCHEMA: JsonSchema = { type: 'string', pattern: UID_PATTERN, description: `A decimal number in [0, ${UID_MAX}].` };
 export const SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: SEQ_PATTERN, description: `A decimal number in [0, ${SEQ_MAX}].` };
+export const KEY_SCHEMA: JsonSchema = { type: 'string', minLength: 1, maxLength: KEY_BYTES_MAX };
+const POSITIVE_SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: '^[1-9]\\d{0,18}$' };
 
 export const uidField: Field<Uid> = {
-  doc: 'The user key.',
+  doc: 'The user ID.',
   schema: UID_SCHEMA,
   isRequired: true,
   parse: (raw) => parseUid(decimal(raw, 'uid')),
+};
+
+export const keyField: Field<string> = {
+  doc: `Any well-formed text of 1 to ${KEY_BYTES_MAX} bytes in UTF-8. It is not normalized, and the key "42" is not the uid 42.`,
+  schema: KEY_SCHEMA,
+  isRequired: true,
+  parse: parseKey,
 };
 
 export const countField = optionalField<number>({
@@ -46,12 +56,52 @@ export const countField = optionalField<number>({
 });
 
 export const floorField = optionalField<bigint>({
-  doc: 'The highest number that the caller has stored for the uid. The call returns a larger number (for `current`, at least this one) or fails.',
+  doc: 'The highest number that the caller has stored for the counter. The call returns a larger number (for `current`, at least this one) or fails.',
   schema: SEQ_SCHEMA,
   parse: (raw) => {
     const floor = BigInt(decimal(raw, 'floor'));
     if (floor < 0n) throw invalid(`floor must be in [0, ${SEQ_MAX}], got ${floor}`);
     return parseFloor(floor);
+  },
+});
+
+export const toField: Field<bigint> = {
+  doc: 'The new value of the counter, at most 2^40 above the current one.',
+  schema: POSITIVE_SEQ_SCHEMA,
+  isRequired: true,
+  parse: (raw) => parseSeqFrom(1n, raw, 'to'),
+};
+
+export const idField: Field<string> = {
+  doc: `Names the reservation: 1 to ${RESERVATION_ID_BYTES_MAX} bytes that no other write uses, such as a random UUID.`,
+  schema: { type: 'string', minLength: 1, maxLength: RESERVATION_ID_BYTES_MAX },
+  isRequired: true,
+  parse: (raw) => {
+    if (typeof raw !== 'string' || raw === '' || Buffer.byteLength(raw) > RESERVATION_ID_BYTES_MAX || /\p{Surrogate}/u.test(raw))
+      throw invalid(`id must be well-formed text of 1 to ${RESERVATION_ID_BYTES_MAX} bytes, such as a UUID, got ${show(raw)}`);
+    return raw;
+  },
+};
+
+export const storedSeqField = optionalField<bigint>({
+  doc: 'The number under which the record was stored. Recommended: if a delayed retry reserved another number at a new owner, the outcome is `unknown`.',
+  schema: POSITIVE_SEQ_SCHEMA,
+  parse: (raw) => parseSeqFrom(1n, raw, 'seq'),
+});
+
+export const afterField = optionalField<bigint>({
+  doc: 'The cursor of the reader: a stable number that it got earlier, never the highest number that it read. Default "0".',
+  schema: SEQ_SCHEMA,
+  parse: (raw) => parseSeqFrom(0n, raw, 'after'),
+});
+
+export const waitMsField = optionalField<number>({
+  doc: 'How long to wait while the stable number is unknown or not above `after`. The wait does not count towards the timeout. Default 0.',
+  schema: { type: 'integer', minimum: 0, maximum: STABLE_WAIT_MAX_MS },
+  parse: (raw) => {
+    if (typeof raw !== 'number' || !Number.isInteger(raw) || raw < 0 || raw > STABLE_WAIT_MAX_MS)
+      throw invalid(`waitMs must be a whole number in [0, ${STABLE_WAIT_MAX_MS}], got ${show(raw)}`);
+    return raw;
   },
 });
 
@@ -77,13 +127,24 @@ export const strictQueryField = optionalField<boolean>({
 });
 
 export const uidsField: Field<readonly Uid[]> = {
-  doc: 'The user keys; duplicates are allowed.',
+  doc: 'The user IDs; duplicates are allowed.',
   schema: { type: 'array', minItems: 1, maxItems: UIDS_PER_BODY_MAX, items: uidField.schema },
   isRequired: true,
   parse: (raw) => {
     if (!Array.isArray(raw)) throw invalid(`uids must be an array, got ${show(raw)}`);
     if (raw.length < 1 || raw.length > UIDS_PER_BODY_MAX) throw invalid(`uids must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
     return raw.map((one, at) => parseUid(decimal(one, `uids[${at}]`)));
+  },
+};
+
+export const keysField: Field<readonly string[]> = {
+  doc: `The keys; duplicates are allowed. The whole body has at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
+  schema: { type: 'array', minItems: 1, maxItems: UIDS_PER_BODY_MAX, items: KEY_SCHEMA },
+  isRequired: true,
+  parse: (raw) => {
+    if (!Array.isArray(raw)) throw invalid(`keys must be an array, got ${show(raw)}`);
+    if (raw.length === 0 || raw.length > UIDS_PER_BODY_MAX) throw invalid(`keys must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
+    return raw.map(parseKeyAt);
   },
 };
 
@@ -117,6 +178,20 @@ function parseInteger(raw: unknown, { what, min, max }: { readonly what: string;
   const value = typeof raw === 'string' && /^\d{1,15}$/.test(raw) ? Number(raw) : Number.NaN;
   if (!(value >= min && value <= max)) throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(raw)}`);
   return value;
+}
+
+function parseKeyAt(raw: unknown, index: number): string {
+  try {
+    return parseKey(raw);
+  } catch (error) {
+    throw SeqError.is(error) ? error.with({ message: `keys[${index}]: ${error.message}` }) : error;
+  }
+}
+
+function parseSeqFrom(min: bigint, raw: unknown, what: string): bigint {
+  const seq = BigInt(decimal(raw, what));
+  if (seq < min || seq > SEQ_MAX) throw invalid(`${what} must be in [${min}, ${SEQ_MAX}], got ${seq}`);
+  return seq;
 }
 
 function decimal(raw: unknown, what: string): string {

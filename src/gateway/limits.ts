@@ -26,6 +26,10 @@ export interface GatewayLimits {
   readonly connectionsPerAddressMax: number;
   /** Requests being processed or waiting for their response to be read. */
   readonly inFlightMax: number;
+  /** Long polls that are waiting. They do not count as in flight, and leave most connections to other requests. */
+  readonly longPollsMax: number;
+  /** Long polls of one principal, or of one address without TLS. */
+  readonly longPollsPerCallerMax: number;
   /** Pipelined requests per connection. Exceeding it closes the connection and penalizes its address. */
   readonly pipelineDepthMax: number;
   /** How long a new connection is safe from eviction. Its host may be busy opening thousands of others. */
@@ -45,7 +49,7 @@ export interface GatewayLimits {
   readonly drainMs: number;
 }
 
-/** Uids per `nextMany` request. SeqClient accepts more, but JSON responses are large. */
+/** Uids or keys per `nextMany` request. SeqClient accepts more, but JSON responses are large. */
 export const UIDS_PER_BODY_MAX = 1_000;
 /** Routing table entries per page. */
 export const ROUTES_PER_PAGE_MAX = 1_000;
@@ -64,6 +68,8 @@ export const GATEWAY_LIMITS: GatewayLimits = {
   connectionsMax: 12_288,
   connectionsPerAddressMax: 8_192,
   inFlightMax: 1_024,
+  longPollsMax: 4_096,
+  longPollsPerCallerMax: 3_072,
   pipelineDepthMax: 8,
   evictAfterMs: 1_000,
   backlog: 4_096,

@@ -1,7 +1,7 @@
 import { type ErrorCode, ERRORS } from '../base/errors.js';
 import { ACCESS } from '../rpc/auth/access.js';
 import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
-import { type Fields, type JsonSchema, NO_FIELDS, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
+import { type Fields, type JsonSchema, KEY_SCHEMA, NO_FIELDS, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
 import { GATEWAY_LIMITS } from './limits.js';
 import { HTTP_STATUS, PreparedJson } from './response.js';
 
@@ -47,11 +47,25 @@ export const ALL_ENDPOINTS: readonly Endpoint[] = [
 ];
 
 const UID = UID_SCHEMA;
+const KEY = KEY_SCHEMA;
 const SEQ = SEQ_SCHEMA;
 const UINT64: JsonSchema = { type: 'string', pattern: '^(0|[1-9]\\d{0,19})$' };
 const COUNT: JsonSchema = { type: 'integer', minimum: 0 };
 const TEXT: JsonSchema = { type: 'string' };
 const EPOCH: JsonSchema = { ...UINT64, description: 'Increases whenever the section changes owner.' };
+const RESERVATION = {
+  id: TEXT,
+  seq: SEQ,
+  lastsMs: {
+    ...COUNT,
+    description: 'The record must be visible within this time, counted from when `id` was FIRST sent. If it is 0, store nothing and use a new id.',
+  },
+};
+const STABILITY = {
+  stable: { ...SEQ, description: 'No record at or below this number can still appear. At least `after`. Absent if the owner does not know yet.' },
+  latest: { ...SEQ, description: 'No number above this one has been allocated.' },
+  latestStableInMs: { ...COUNT, description: '`latest` is stable this long after the response arrived, whatever happens to the owner.' },
+};
 
 /** The response schemas by name. */
 export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
@@ -60,6 +74,25 @@ export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
   SequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('SequenceItem'), ref('FailedItem')] } } }),
   SequenceItem: objectSchema({ uid: UID, seq: SEQ }),
   FailedItem: objectSchema({ uid: UID, error: ref('Error') }),
+  KeySequence: objectSchema({ key: KEY, seq: { ...SEQ, description: 'The last allocated number; equal to `last`.' }, first: SEQ, last: SEQ }),
+  CurrentKeySequence: objectSchema({ key: KEY, seq: SEQ, exact: { type: 'boolean', description: 'Always false: `seq` is an upper bound.' } }),
+  KeySequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('KeySequenceItem'), ref('FailedKeyItem')] } } }),
+  KeySequenceItem: objectSchema({ key: KEY, seq: SEQ }),
+  FailedKeyItem: objectSchema({ key: KEY, error: ref('Error') }),
+  AdvancedKey: objectSchema({ key: KEY, seq: { ...SEQ, description: 'The resulting value of the counter; at least `to`.' } }),
+  Reservation: objectSchema({ uid: UID, ...RESERVATION }),
+  KeyReservation: objectSchema({ key: KEY, ...RESERVATION }),
+  Settlement: objectSchema({
+    outcome: {
+      type: 'string',
+      enum: ['inTime', 'late', 'unknown'],
+      description:
+        '`inTime`: every reader will see the record. `late`: reserve with a new id and store the record again. ' +
+        '`unknown`: the owner does not know the id, so the record was in time only if it was committed within `lastsMs`.',
+    },
+  }),
+  Stability: objectSchema({ uid: UID, ...STABILITY }, ['stable']),
+  KeyStability: objectSchema({ key: KEY, ...STABILITY }, ['stable']),
   RoutingTable: objectSchema(
     {
       version: objectSchema({ generation: UINT64, value: UINT64 }),
@@ -102,10 +135,10 @@ export const OPENAPI = {
   info: {
     title: 'seqsvr',
     version: '1',
-    summary: 'Every uid has a 64-bit number that only ever grows.',
+    summary: 'Every uid or key has a 64-bit number that only ever grows.',
     description:
       '64-bit numbers are strings in both directions, because most JSON parsers would lose precision. Gaps are allowed, so differences are not counts. ' +
-      'Unknown keys in a body or query are rejected. Retrying a request is always safe.',
+      'Unknown fields in a body or query are rejected. Retrying a request is always safe.',
     license: { name: 'Apache-2.0', identifier: 'Apache-2.0' },
   },
   servers: [{ url: '/' }],

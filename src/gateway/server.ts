@@ -43,7 +43,7 @@ export interface GatewayOptions {
 
 /**
  * Serves sequence numbers over HTTP/1.1 and JSON to applications without a gRPC client. The gateway is itself a client,
- * so any gateway can serve any uid. 64-bit numbers are strings in both directions. Requests from web pages are
+ * so any gateway can serve any uid or key. 64-bit numbers are strings in both directions. Requests from web pages are
  * rejected, as are malformed requests and those that exceed GatewayLimits.
  */
 export class HttpGateway {
@@ -112,6 +112,7 @@ export class HttpGateway {
   /** Stops accepting connections and gives requests in flight `drainMs` to finish. Resolves when the port is free. */
   async stop(): Promise<void> {
     this.drain();
+    this.#handler.endLongPolls();
     const closed = new Promise<void>((resolve) => {
       this.#server.close(() => resolve());
     });
@@ -137,6 +138,9 @@ class RequestHandler {
   readonly #options: GatewayOptions;
   readonly #isLocal: boolean;
   readonly #queue: FairQueue;
+  /** Each ends the wait of one long poll. */
+  readonly #waits = new Set<AbortController>();
+  #isStopping = false;
 
   constructor(options: GatewayOptions, limits: GatewayLimits) {
     this.#options = options;
@@ -148,7 +152,7 @@ class RequestHandler {
   }
 
   get underWay(): UnderWay {
-    return { ...this.connections.underWay, queuedRequests: this.#queue.waitingCount };
+    return { ...this.connections.underWay, queuedRequests: this.#queue.waitingCount, waits: this.#waits.size };
   }
 
   /** Never rejects. */
@@ -167,6 +171,12 @@ class RequestHandler {
 
   drain(): void {
     this.#drainingSinceMs ??= this.clock.nowMs();
+  }
+
+  /** Makes long polls answer at once from now on, so that stopping cuts none of them off. */
+  endLongPolls(): void {
+    this.#isStopping = true;
+    for (const wait of this.#waits) wait.abort();
   }
 
   async untilQuiet(): Promise<void> {
@@ -203,8 +213,25 @@ class RequestHandler {
         requireReady: () => this.#requireReady(),
         charge: (cost) => this.#requireBackend().charge(quotaKey, cost),
         limits: () => this.#limitsOf(httpRequest, timeoutMs),
+        longPoll: (wait) => this.#longPoll(httpRequest, quotaKey, wait),
       },
     );
+  }
+
+  async #longPoll<Result>(httpRequest: HttpRequest, caller: string, wait: (signal: AbortSignal) => Promise<Result>): Promise<Result | undefined> {
+    if (this.#isStopping) return undefined;
+    this.connections.park(httpRequest, caller);
+    const ending = new AbortController();
+    httpRequest.signal.addEventListener('abort', () => ending.abort(), { once: true });
+    this.#waits.add(ending);
+    try {
+      return await wait(ending.signal);
+    } catch (error) {
+      if (this.#isStopping && SeqError.is(error, 'ABORTED')) return undefined;
+      throw error;
+    } finally {
+      this.#waits.delete(ending);
+    }
   }
 
   /** Authorizes the caller and returns its quota key. Throws UNAUTHENTICATED or PERMISSION_DENIED. */

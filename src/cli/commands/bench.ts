@@ -3,7 +3,7 @@ import { type Clock, every, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
 import { SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
-import { SeqClient } from '../../client/client.js';
+import { SeqClient, type UidLike } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import { quietGrpc } from '../../rpc/server/server.js';
@@ -24,6 +24,8 @@ const UIDS_MAX = 10_000_000;
 /** The limit for all callers together at an unlimited rate. */
 const CLOSED_LOOP_UIDS_MAX = 1_000_000;
 const DURATION_MAX_MS = 24 * 3_600_000;
+
+const KEY_PREFIX = 'seqctl-bench/';
 
 const LOAD_OPTIONS = {
   uids: {
@@ -67,6 +69,7 @@ export function benchCommand(streams: Streams, choose: Choose): Command {
           describe: 'Number of concurrent callers with --rate 0, each with one call in flight',
           requiresArg: true,
         })
+        .option('keys', { type: 'string', describe: `Use N keys (${KEY_PREFIX}0 and so on) instead of uids`, requiresArg: true, conflicts: 'uids' })
         .option('many', { type: 'string', default: '1', describe: 'Uids per call; more than 1 uses nextMany', requiresArg: true })
         .example('$0 bench --yes', 'Run 256 callers for 10 seconds')
         .example('$0 bench --rate 20000 --duration 1m --yes -o json', 'Run at a fixed rate and print JSON'),
@@ -76,6 +79,7 @@ export function benchCommand(streams: Streams, choose: Choose): Command {
           rate: parseInRange('--rate', args.rate, 0, RATE_MAX),
           callers: parseInRange('--callers', args.callers, 1, CALLERS_MAX),
           many: parseInRange('--many', args.many, 1, UIDS_PER_REQUEST_MAX),
+          keys: args.keys === undefined ? undefined : parseInRange('--keys', args.keys, 1, UIDS_MAX),
         };
         if (own.rate === 0 && own.callers * own.many > CLOSED_LOOP_UIDS_MAX)
           throw new SeqError('INVALID_ARGUMENT', `--callers times --many must be at most ${CLOSED_LOOP_UIDS_MAX}, got ${own.callers * own.many}`);
@@ -149,6 +153,8 @@ export interface BenchArgs extends ConnectionArgs {
   readonly callers: number;
   /** How many of the cluster's first uids to draw from. `undefined` selects up to UIDS_DEFAULT. */
   readonly uids: number | undefined;
+  /** How many keys to draw from instead of uids. */
+  readonly keys?: number | undefined;
   /** Unmeasured load that lets V8 compile and the client connect. Order is checked during the warm-up too. */
   readonly warmUpMs: number;
   readonly durationMs: number;
@@ -178,8 +184,8 @@ async function checkPerf(args: BenchArgs, target: StandardLoad, streams: Streams
 }
 
 async function load(args: BenchArgs, streams: Streams, word: string): Promise<BenchReport> {
-  const { uids, warmUpMs, durationMs } = args;
-  const consequence = `this permanently consumes numbers of up to ${count(uids ?? UIDS_DEFAULT)} uids, for ${(warmUpMs + durationMs) / 1_000} s`;
+  const { uids, keys, warmUpMs, durationMs } = args;
+  const consequence = `this permanently consumes numbers of up to ${count(keys ?? uids ?? UIDS_DEFAULT)} ${keys === undefined ? 'uids' : 'keys'}, for ${(warmUpMs + durationMs) / 1_000} s`;
   await confirm({ consequence, word, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
   quietGrpc();
   await probe(args, systemClock);
@@ -198,10 +204,20 @@ async function load(args: BenchArgs, streams: Streams, word: string): Promise<Be
   const onInterrupt = (): void => stop.abort(undefined);
   process.once('SIGINT', onInterrupt);
   try {
-    return await runBench({ client, uids: { first, count: uidCount }, args, streams, stop, clock: systemClock });
+    const counters = keys === undefined ? { client, uids: { first, count: uidCount } } : { client: byKeys(client), uids: { first: 0n, count: keys } };
+    return await runBench({ ...counters, args, streams, stop, clock: systemClock });
   } finally {
     process.removeListener('SIGINT', onInterrupt);
   }
+}
+
+/** Maps the numbers that the load draws to keys. */
+function byKeys(client: SeqClient): BenchClient {
+  return { next: (index) => client.key(keyAt(index)).next(), nextMany: (indexes) => client.nextManyKeys(indexes.map(keyAt)) };
+}
+
+function keyAt(index: UidLike): string {
+  return `${KEY_PREFIX}${index}`;
 }
 
 /** Runs the warm-up and the measured load against the given client. */
@@ -240,13 +256,17 @@ interface LoadResult {
   readonly isInterrupted: boolean;
 }
 
-function reportOf({ rate, callers, many, strict, warmUpMs, durationMs }: BenchArgs, { stats, orderChecker, uidCount, isInterrupted }: LoadResult) {
+function reportOf(
+  { rate, callers, many, keys, strict, warmUpMs, durationMs }: BenchArgs,
+  { stats, orderChecker, uidCount, isInterrupted }: LoadResult,
+) {
   const { latency, failures, failedCount, lateCount, unmadeCount, tookMs, callsPerSecond } = stats;
   return {
     offeredPerSecond: rate === 0 ? undefined : rate * many,
     reachedPerSecond: Math.round(callsPerSecond * many),
     callers: rate === 0 ? callers : undefined,
-    uids: uidCount,
+    uids: keys === undefined ? uidCount : 0,
+    keys,
     many,
     strict,
     warmUpMs,
@@ -265,7 +285,7 @@ function reportOf({ rate, callers, many, strict, warmUpMs, durationMs }: BenchAr
       max: rounded(latency.maxMs),
     },
     violationCount: orderChecker.violationCount,
-    violations: orderChecker.examples,
+    violations: orderChecker.examples.map(({ uid, ...numbers }) => (keys === undefined ? { uid, ...numbers } : { key: keyAt(uid), ...numbers })),
     isInterrupted,
   };
 }
@@ -284,7 +304,7 @@ export function benchText(report: BenchReport): string {
   if (report.isInterrupted) lines.push('interrupted before the end');
   if (violationCount === 0) lines.push('order       every number was above all whose calls had returned before');
   else lines.push(`VIOLATED    ${count(violationCount)} numbers came twice, or were not above one whose call had returned before`);
-  for (const { uid, seq, after } of violations) lines.push(`            uid ${uid}: ${seq} after ${after}`);
+  for (const each of violations) lines.push(`            ${'key' in each ? `key ${each.key}` : `uid ${each.uid}`}: ${each.seq} after ${each.after}`);
   return `${lines.join('\n')}\n`;
 }
 

@@ -22,6 +22,7 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         .parserConfiguration({ 'duplicate-arguments-array': true })
         .middleware(withoutDuplicates)
         .option(`from`, { choices: SOURCES, demandOption: true, describe: 'Type of source; csv is a text table of uid and seq' })
+        .option('keys', { type: 'boolean', default: false, describe: 'Import keys (any text) instead of uids; digits are text too' })
         .option('file', {
           type: 'string',
           default: '-',
@@ -53,7 +54,12 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         .option('redis-ca', { type: 'string', describe: 'CA certificate file for Redis (PEM)', requiresArg: true })
         .option('redis-cert', { type: 'string', describe: 'Client certificate file for Redis (PEM)', requiresArg: true })
         .option('redis-key', { type: 'string', describe: 'Client private key file for Redis (PEM)', requiresArg: true })
-        .option('prefix', { type: 'string', default: '', describe: 'Redis key prefix that precedes the uid', requiresArg: true })
+        .option('prefix', {
+          type: 'string',
+          default: '',
+          describe: 'Redis key prefix that precedes the uid or key, and is not imported',
+          requiresArg: true,
+        })
         .option('except', {
           type: 'string',
           describe: 'Redis key, without the prefix, to skip because it is not a counter (repeatable)',
@@ -75,15 +81,16 @@ export function importCommand(streams: Streams, choose: Choose): Command {
           'Import a segment table from PostgreSQL',
         )
         .example(
-          `$0 import --from mysql --command 'mysql -h db -B shop -e "SELECT biz_tag, max_id FROM leaf_alloc"'`,
-          'Import a Leaf segment table from MySQL',
+          `$0 import --from mysql --keys --command 'mysql -h db -B shop -e "SELECT biz_tag, max_id FROM leaf_alloc"'`,
+          'Import a Leaf segment table from MySQL, with its tags as keys',
         ),
     (args) =>
       choose(async () => {
         if (args.shadow && args['dry-run']) throw new SeqError('INVALID_ARGUMENT', '--shadow and --dry-run cannot be used together');
         const source = args.from === 'redis' ? redisSourceOf(args) : tableSourceOf(args);
         const mode = args.shadow ? 'shadow' : args['dry-run'] ? 'dry-run' : 'apply';
-        const what = { source, mode, margin: parseMargin(args.margin), isConfirmed: args.yes } as const;
+        const origin = args.from === 'csv' ? 'unknown' : 'database';
+        const what = { source, keys: args.keys ? origin : undefined, mode, margin: parseMargin(args.margin), isConfirmed: args.yes } as const;
         return (await import('../import/import.js')).importCounters({ ...parseConnection(args, CALL_TIMEOUT_DEFAULT), ...what }, streams);
       }),
   );

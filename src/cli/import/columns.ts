@@ -1,8 +1,11 @@
 import { SeqError, show } from '../../base/errors.js';
 
+/** What identifies the counters of a source. */
+export type CounterKind = 'uid' | 'key';
+
 /** The column layout of an imported table. */
 export interface Columns {
-  /** The zero-based indexes of the uid and number columns. */
+  /** The zero-based indexes of the uid (or key) and number columns. */
   readonly uid: number;
   readonly seq: number;
   /** The number of columns. Any further fields must be blank. */
@@ -21,6 +24,8 @@ const UID_NAMES = [
   /^(?:biz_?(?:tag|type)|(?:user|account|member|customer|owner|player|tenant|chat|conversation|room|group|channel)(?:_?(?:id|uid|no|key))?)$/,
   /^(?:id|key|tag|(?:seq_|sequence_)?name)$/,
 ];
+/** `id` is left out, because beside other columns it usually numbers the rows. */
+const KEY_NAMES = [/^key$/, ...UID_NAMES.slice(0, 2), /^(?:tag|uuid|e_?mail|(?:seq_|sequence_)?name)$/];
 const SEQ_NAMES = [
   /^seq$/,
   /^(?:max|(?:max|last|latest|highest|cur|curr|current|next)_?(?:(?:msg|message|order|issued|used)_?)?(?:id|seq|sequence|seq_?(?:id|no|num)|val|value|no|num|number|counter)|(?:seq|sequence)_?(?:id|no|num|number|val|value))$/,
@@ -38,32 +43,32 @@ export function isHeader(cells: readonly string[]): boolean {
 }
 
 /** Finds the columns by name. Throws INVALID_ARGUMENT, prefixed with `where`, if the names are ambiguous. */
-export function columnsByName(header: readonly string[], where: string): Columns {
+export function columnsByName(header: readonly string[], where: string, kind: CounterKind): Columns {
   const names = header.map(normalizeName);
-  const uid = bestOf(UID_NAMES, names);
+  const uid = bestOf(kind === 'uid' ? UID_NAMES : names.length === 2 ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
   const seq = bestOf(SEQ_NAMES, names);
   const others = names.flatMap((name, at) => (OTHER_NAMES.test(name) || at === uid || at === seq ? [] : [at]));
   // A computed column is named after its expression, such as CASE or substr, so infer it by elimination.
   const [remaining] = others.length === 1 && (uid === undefined) !== (seq === undefined) ? others : [];
   const found = { uid: uid ?? remaining, seq: seq ?? remaining };
   if (found.uid === undefined || found.seq === undefined || found.uid === found.seq) {
-    const rule = 'name them uid and seq, in the file or with AS in the query, or name each column with --columns';
-    throw invalid(`${where}: which column is the uid, and which the number? there are ${header.map(show).join(', ')}: ${rule}`);
+    const rule = `name them ${kind} and seq, in the file or with AS in the query, or name each column with --columns`;
+    throw invalid(`${where}: which column is the ${kind}, and which the number? there are ${header.map(show).join(', ')}: ${rule}`);
   }
   const sqlNames = { uid: sqlNameOf(header[found.uid]) ?? DEFAULT_NAMES.uid, seq: sqlNameOf(header[found.seq]) ?? DEFAULT_NAMES.seq };
   // In MyCat's table the number is the start of the last reserved range, not its end.
   const length = sqlNameOf(header[names.findIndex((name) => name.startsWith('increment'))]);
   if (length !== undefined) {
     const end = `${sqlNames.seq} + ${length}`;
-    throw invalid(`${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS uid, ${end} AS seq`);
+    throw invalid(`${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`);
   }
   return { uid: found.uid, seq: found.seq, names: sqlNames, step: undefined, ...sizeOf(header) };
 }
 
 /** Assumes the order uid, number for a table without a header. Throws INVALID_ARGUMENT above three columns. */
-export function columnsByPosition(cells: readonly string[], where: string): Columns {
+export function columnsByPosition(cells: readonly string[], where: string, kind: CounterKind): Columns {
   const size = sizeOf(cells);
-  if (size.width > 3) throw ambiguousColumns(size.width, where);
+  if (size.width > 3) throw ambiguousColumns(size.width, where, kind);
   return { uid: 0, seq: 1, names: DEFAULT_NAMES, step: size.width === 3 ? 2 : undefined, ...size };
 }
 
@@ -85,9 +90,9 @@ export class SegmentRows {
   }
 
   /** Call after the last row. Throws INVALID_ARGUMENT if a row does not fit, or if there is only one row to go by. */
-  finish(): void {
+  finish(kind: CounterKind): void {
     const where = this.#firstMismatch ?? (this.#count === 1 ? this.#first?.where : undefined);
-    if (where !== undefined) throw ambiguousColumns(3, where);
+    if (where !== undefined) throw ambiguousColumns(3, where, kind);
   }
 }
 
@@ -118,9 +123,9 @@ function normalizeName(name: string): string {
     .replaceAll(/^_|_$/g, '');
 }
 
-function ambiguousColumns(width: number, where: string): SeqError {
-  const rule = 'select only uid and number, add a header row (CSV HEADER), or name each column with --columns';
-  return invalid(`${where}: ${width} columns and no names, so which is the uid, and which the number? ${rule}`);
+function ambiguousColumns(width: number, where: string, kind: CounterKind): SeqError {
+  const rule = `select only ${kind} and number, add a header row (CSV HEADER), or name each column with --columns`;
+  return invalid(`${where}: ${width} columns and no names, so which is the ${kind}, and which the number? ${rule}`);
 }
 
 function invalid(message: string): SeqError {

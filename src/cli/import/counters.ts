@@ -1,35 +1,36 @@
 import { SeqError, show } from '../../base/errors.js';
-import { SEQ_MAX, type Uid, UID_MAX } from '../../model/ids.js';
+import { SEQ_MAX, UID_MAX } from '../../model/ids.js';
+import { type CounterName, parseDecodedKey } from '../connection.js';
 
-/** The initial capacity in uids. It doubles when it is reached. */
+/** The initial capacity in counters. It doubles when it is reached. */
 const CAPACITY_MIN = 1_024;
 
 /** SQL NULL as database clients print it. */
 const NULL = /^(?:\\N|null)$/i;
 const EXPONENT = /^(\d)(?:[.,](\d+))?e\+?(\d{1,2})$/i;
 
-/** A uid and the highest number that the source may have issued for it, or 0 if it issued none. */
-export interface Pair {
-  readonly uid: Uid;
+/** A uid or key and the highest number that the source may have issued for it, or 0 if it issued none. */
+export type Pair = CounterName & {
   readonly seq: bigint;
   /** The one-based line in the source, or 0 if the source has no lines. */
   readonly line: number;
-}
+};
 
-export interface SourceCounter {
-  readonly uid: bigint;
-  /** The largest number in any row of this uid. */
+export type SourceCounter = CounterName & {
+  /** The largest number in any row of this counter. */
   readonly seq: bigint;
   /** The row that had this number, as passed to add(). */
   readonly row: number;
-}
+};
 
 /**
- * The largest number of each uid in the source, in insertion order. A Map holds at most 17 million entries, so this
- * class uses typed arrays and an open-addressing hash table. A hundred million uids take 4 GB.
+ * The largest number of each counter in the source, in insertion order. A Map holds at most 17 million entries, so
+ * this class uses typed arrays and an open-addressing hash table. A hundred million uids take 4 GB.
  */
 export class SourceCounters {
   #uids = new BigUint64Array(CAPACITY_MIN);
+  /** Empty if the source has uids. */
+  readonly #keys: string[] = [];
   #seqs = new BigUint64Array(CAPACITY_MIN);
   #rows = new Float64Array(CAPACITY_MIN);
   /** The hash table: one-based positions in the arrays, or 0 if free. It is at most half full, to keep probes short. */
@@ -40,12 +41,13 @@ export class SourceCounters {
     return this.#size;
   }
 
-  add({ uid, seq, row }: SourceCounter): void {
-    const bucket = this.#bucketOf(uid);
+  add({ uid, key, seq, row }: SourceCounter): void {
+    const bucket = this.#bucketOf(key === undefined ? uid : key);
     const position = this.#buckets[bucket] ?? 0;
     if (position === 0) {
       this.#buckets[bucket] = this.#size + 1;
-      this.#uids[this.#size] = uid;
+      if (key === undefined) this.#uids[this.#size] = uid;
+      else this.#keys[this.#size] = key;
       this.#set(this.#size, seq, row);
       this.#size += 1;
       if (this.#size === this.#uids.length) this.#grow();
@@ -53,7 +55,14 @@ export class SourceCounters {
   }
 
   *[Symbol.iterator](): Generator<SourceCounter> {
-    for (let at = 0; at < this.#size; at += 1) yield { uid: this.#uids[at] ?? 0n, seq: this.#seqs[at] ?? 0n, row: this.#rows[at] ?? 0 };
+    for (let at = 0; at < this.#size; at += 1) {
+      const [name, seq, row] = [this.#nameAt(at), this.#seqs[at] ?? 0n, this.#rows[at] ?? 0];
+      yield typeof name === 'string' ? { key: name, seq, row } : { uid: name, seq, row };
+    }
+  }
+
+  #nameAt(at: number): bigint | string {
+    return this.#keys[at] ?? this.#uids[at] ?? 0n;
   }
 
   #set(at: number, seq: bigint, row: number): void {
@@ -61,13 +70,13 @@ export class SourceCounters {
     this.#rows[at] = row;
   }
 
-  /** Returns the bucket that holds the uid, or the free bucket in which to insert it. */
-  #bucketOf(uid: bigint): number {
+  /** Returns the bucket that holds the uid or key, or the free bucket in which to insert it. */
+  #bucketOf(name: bigint | string): number {
     const mask = this.#buckets.length - 1;
-    let bucket = hashOf(uid) & mask;
+    let bucket = hashOf(name) & mask;
     for (;;) {
       const position = this.#buckets[bucket] ?? 0;
-      if (position === 0 || this.#uids[position - 1] === uid) return bucket;
+      if (position === 0 || this.#nameAt(position - 1) === name) return bucket;
       bucket = (bucket + 1) & mask;
     }
   }
@@ -78,17 +87,35 @@ export class SourceCounters {
     this.#seqs = copied(new BigUint64Array(capacity), this.#seqs);
     this.#rows = copied(new Float64Array(capacity), this.#rows);
     this.#buckets = new Uint32Array(2 * capacity);
-    for (let at = 0; at < this.#size; at += 1) this.#buckets[this.#bucketOf(this.#uids[at] ?? 0n)] = at + 1;
+    for (let at = 0; at < this.#size; at += 1) this.#buckets[this.#bucketOf(this.#nameAt(at))] = at + 1;
   }
 }
 
 /** Throws INVALID_ARGUMENT, prefixed with `where`, if a value is invalid. */
 export function parsePair({ uid, seq, line }: { readonly uid: string; readonly seq: string; readonly line: number }, where: string): Pair {
   return {
-    uid: parseInteger(uid, UID_MAX, `${where}: a uid must be a whole number in [0, 2^64)`) as Uid,
-    seq: parseInteger(seq, SEQ_MAX, `${where}: a number handed out must be a whole number in [0, 2^63)`),
+    uid: parseInteger(uid, UID_MAX, `${where}: a uid must be a whole number in [0, 2^64)`),
+    seq: parseNumber(seq, where),
     line,
   };
+}
+
+/** Throws INVALID_ARGUMENT, prefixed with `where`, if a value is invalid. The key is taken exactly as it is. */
+export function parseKeyPair({ key, seq, line }: { readonly key: string; readonly seq: string; readonly line: number }, where: string): Pair {
+  return { key: parseSourceKey(key, where), seq: parseNumber(seq, where), line };
+}
+
+/** Throws INVALID_ARGUMENT, prefixed with `where`, if the key is invalid. */
+export function parseSourceKey(key: string, where: string): string {
+  try {
+    return parseDecodedKey(key);
+  } catch (error) {
+    throw SeqError.is(error) ? error.with({ message: `${where}: ${error.message}` }) : error;
+  }
+}
+
+function parseNumber(text: string, where: string): bigint {
+  return parseInteger(text, SEQ_MAX, `${where}: a number handed out must be a whole number in [0, 2^63)`);
 }
 
 /** True if the text is a name, rather than a NULL or a number in some notation. */
@@ -97,11 +124,17 @@ export function isName(text: string): boolean {
 }
 
 /** A 32-bit hash (the MurmurHash3 finalizer). It spreads both consecutive and evenly spaced uids. */
-function hashOf(uid: bigint): number {
-  let hash = Number(uid & 0xffff_ffffn) ^ Math.imul(Number(uid >> 32n), 0x9e37_79b1);
+function hashOf(name: bigint | string): number {
+  let hash = typeof name === 'string' ? fnv1a(name) : Number(name & 0xffff_ffffn) ^ Math.imul(Number(name >> 32n), 0x9e37_79b1);
   hash = Math.imul(hash ^ (hash >>> 16), 0x85eb_ca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2_ae35);
   return (hash ^ (hash >>> 16)) >>> 0;
+}
+
+function fnv1a(text: string): number {
+  let hash = 0x811c_9dc5;
+  for (let at = 0; at < text.length; at += 1) hash = Math.imul(hash ^ text.charCodeAt(at), 0x0100_0193);
+  return hash;
 }
 
 function copied<Column extends { set(from: Column): void }>(to: Column, from: Column): Column {

@@ -1,18 +1,20 @@
 import { ADVANCE_MAX } from '../../alloc/counters/counters.js';
 import { every, systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
-import type { SeqClient } from '../../client/client.js';
+import type { Counter, SeqClient } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
-import { connect } from '../commands/seq.js';
-import type { ConnectionArgs } from '../connection.js';
+import { connect, counterOf } from '../commands/seq.js';
+import type { ConnectionArgs, CounterName } from '../connection.js';
 import { print } from '../output.js';
 import { confirm, type Streams } from '../terminal.js';
+import type { CounterKind } from './columns.js';
 import { type Pair, type SourceCounter, SourceCounters } from './counters.js';
 import { readFileChunks, readCommandOutput } from './input.js';
 import { redisName } from './redis-options.js';
 import type { RedisSource } from './redis.js';
+import type { KeyOrigin } from './tables.js';
 
 /** The maximum calls in flight. */
 const BATCH_SIZE = 1_000;
@@ -31,7 +33,7 @@ const PROGRESS_EVERY_MS = 1_000;
 const LINES_MAX = 2 ** 40;
 
 export type ImportSource =
-  | { readonly type: 'redis'; readonly redis: Omit<RedisSource, 'onIgnored'> }
+  | { readonly type: 'redis'; readonly redis: Omit<RedisSource, 'onIgnored' | 'hasKeys'> }
   /** Reads these files. '-' is standard input. */
   | { readonly type: 'files'; readonly files: readonly string[]; readonly columns: readonly string[] | undefined }
   /** Reads the output of shell commands. They are run a second time for the comparison. */
@@ -39,6 +41,8 @@ export type ImportSource =
 
 export interface ImportArgs extends ConnectionArgs {
   readonly source: ImportSource;
+  /** `undefined` if the source has uids. */
+  readonly keys: KeyOrigin | undefined;
   /** Added to each number, as headroom for what the source still issues before it is stopped. */
   readonly margin: bigint;
   /** `apply` advances and then compares, `shadow` only compares, and `dry-run` only reads and validates. */
@@ -47,26 +51,27 @@ export interface ImportArgs extends ConnectionArgs {
 }
 
 /**
- * `seqctl import` advances each uid's counter to the highest number that another system has issued, then compares the
+ * `seqctl import` advances each counter to the highest number that another system has issued, then compares the
  * two. Counters only move forward, so repeating an import is safe. All input is read and validated BEFORE the first
  * counter is advanced. The exit code is 1 if a counter is below its source, because its next number could be a
  * duplicate.
  */
 export async function importCounters(args: ImportArgs, voices: Streams): Promise<number> {
   const { source, mode, margin } = args;
+  const kind = args.keys === undefined ? 'uid' : 'key';
   if (mode === 'apply') {
-    const consequence = `this advances the counters of all uids in ${nameOf(source)}, forward only: it cannot be undone`;
+    const consequence = `this advances the counters of all ${kind}s in ${nameOf(args)}, forward only: it cannot be undone`;
     await confirm({ consequence, word: `import`, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
   }
   await using client = await connect(args);
-  const state = new ImportState();
+  const state = new ImportState(kind);
   const stop = voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress)) : () => undefined;
   try {
-    const tables = await tablesOf(source, state);
+    const tables = await tablesOf(args, state);
     await readAll(tables, state);
     if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
     if (mode === 'apply') {
-      await inBatches(state, 'advanced', async (counter) => state.highest(await advanceTo(client, counter.uid, counter.seq + margin)));
+      await inBatches(state, 'advanced', async (counter) => state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)));
       // The source may have issued more numbers in the meantime.
       if (source.type !== 'files') await readAll(tables, state);
     }
@@ -78,7 +83,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
   } finally {
     stop();
   }
-  const body = { source: nameOf(source), mode, margin, ...state.result(mode) };
+  const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
   print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
   // A restore estimates its bump from allocation rates, which do not include imports.
   if (mode === 'apply')
@@ -96,8 +101,13 @@ class ImportState {
   #ignoredKey: string | undefined;
   #highest = 0n;
   #behindCount = 0;
-  readonly #behind: { readonly uid: bigint; readonly source: bigint; readonly current: bigint }[] = [];
+  readonly #behind: (CounterName & { readonly source: bigint; readonly current: bigint })[] = [];
   #leastAhead: bigint | undefined;
+  readonly #kind: CounterKind;
+
+  constructor(kind: CounterKind) {
+    this.#kind = kind;
+  }
 
   begin(step: 'checked' | 'advanced' | 'compared'): void {
     this.#step = step;
@@ -120,17 +130,17 @@ class ImportState {
     if (seq > this.#highest) this.#highest = seq;
   }
 
-  compared({ uid, seq: source }: SourceCounter, current: bigint): void {
+  compared({ uid, key, seq: source }: SourceCounter, current: bigint): void {
     const ahead = current - source;
     if (this.#leastAhead === undefined || ahead < this.#leastAhead) this.#leastAhead = ahead;
     this.highest(current);
     if (ahead >= 0n) return;
     this.#behindCount += 1;
-    if (this.#behind.length < EXAMPLES_MAX) this.#behind.push({ uid, source, current });
+    if (this.#behind.length < EXAMPLES_MAX) this.#behind.push({ ...(key === undefined ? { uid } : { key }), source, current });
   }
 
   get progress(): string {
-    return `${(this.#step === 'read' ? this.counters.size : this.#doneCount).toLocaleString('en-US')} uids ${this.#step}`;
+    return `${(this.#step === 'read' ? this.counters.size : this.#doneCount).toLocaleString('en-US')} ${this.#kind}s ${this.#step}`;
   }
 
   get ignoredKeys() {
@@ -140,7 +150,10 @@ class ImportState {
   result(mode: ImportArgs['mode']) {
     if (mode === 'dry-run') for (const { seq } of this.counters) this.highest(seq);
     const compared = { behindCount: this.#behindCount, behind: this.#behind, leastAhead: this.#leastAhead };
-    return { uidCount: this.counters.size, ...this.ignoredKeys, highest: this.#highest, ...compared };
+    const { size } = this.counters;
+    const [first] = this.counters;
+    const counts = this.#kind === 'uid' ? { uidCount: size, keyCount: 0 } : { uidCount: 0, keyCount: size };
+    return { ...counts, keyExample: first?.key, ...this.ignoredKeys, highest: this.#highest, ...compared };
   }
 }
 
@@ -149,16 +162,17 @@ interface Table {
   readonly name: string;
   readonly read: () => AsyncGenerator<Pair>;
   /** Returns the location of a counter in the input, for error messages. */
-  readonly whereOf: (pair: Pick<Pair, 'uid' | 'line'>) => string;
+  readonly whereOf: (name: CounterName, line: number) => string;
 }
 
 /** Imports only the reader that the source needs, because the readers depend on optional packages. */
-async function tablesOf(source: ImportSource, state: ImportState): Promise<Table[]> {
+async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> {
+  const { source, keys } = args;
   if (source.type === 'redis') {
     const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.js'));
     const { redis } = source;
-    const read = () => redisPairs({ ...redis, onIgnored: (key) => state.ignored(key) });
-    return [{ name: nameOf(source), read, whereOf: ({ uid }) => `redis key ${show(`${redis.prefix}${uid}`)}` }];
+    const read = () => redisPairs({ ...redis, hasKeys: keys !== undefined, onIgnored: (key) => state.ignored(key) });
+    return [{ name: nameOf(args), read, whereOf: ({ uid, key }) => `redis key ${show(`${redis.prefix}${key ?? uid}`)}` }];
   }
   const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.js'));
   const texts =
@@ -169,8 +183,8 @@ async function tablesOf(source: ImportSource, state: ImportState): Promise<Table
         );
   return texts.map(({ name, chunks }) => ({
     name,
-    read: () => pairsOf({ chunks: chunks(), name, columns: source.columns }),
-    whereOf: ({ line }) => `${name}:${line}`,
+    read: () => pairsOf({ chunks: chunks(), name, columns: source.columns, keys }),
+    whereOf: (_name, line) => `${name}:${line}`,
   }));
 }
 
@@ -188,8 +202,8 @@ async function optionalPackage<Loaded>(name: string, load: () => Promise<Loaded>
 async function readAll(tables: readonly Table[], state: ImportState): Promise<void> {
   for (const [at, { name, read }] of tables.entries()) {
     let isEmpty = true;
-    for await (const { uid, seq, line } of read()) {
-      state.counters.add({ uid, seq, row: at * LINES_MAX + line });
+    for await (const pair of read()) {
+      state.counters.add({ ...pair, row: at * LINES_MAX + pair.line });
       isEmpty = false;
     }
     if (!isEmpty) continue;
@@ -228,46 +242,51 @@ async function check(
   counter: SourceCounter,
   { margin, tables }: { readonly margin: bigint; readonly tables: readonly Table[] },
 ): Promise<void> {
-  const { uid, seq } = counter;
+  const { seq } = counter;
   const to = seq + margin;
   const where = whereOf(counter, tables);
-  if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `${where}: uid ${uid}: ${seq} and a margin of ${margin} exceed ${SEQ_MAX}`);
+  if (to > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `${where}: ${showCounter(counter)}: ${seq} and a margin of ${margin} exceed ${SEQ_MAX}`);
   const current = await currentOf(client, counter, tables);
   if (to - current <= TOTAL_ADVANCE_MAX) return;
   const rule = `an import advances by at most ${TOTAL_ADVANCE_MAX}, got ${to}: is it a counter?`;
-  throw new SeqError('INVALID_ARGUMENT', `${where}: uid ${uid} is at ${current}, and ${rule}`);
+  throw new SeqError('INVALID_ARGUMENT', `${where}: ${showCounter(counter)} is at ${current}, and ${rule}`);
 }
 
 async function currentOf(client: SeqClient, counter: SourceCounter, tables: readonly Table[]): Promise<bigint> {
   try {
-    return (await client.current(counter.uid)).seq;
+    return (await counterOf(client, counter).current()).seq;
   } catch (error) {
     throw SeqError.is(error, 'INVALID_ARGUMENT') ? error.with({ message: `${whereOf(counter, tables)}: ${error.message}` }) : error;
   }
 }
 
-function whereOf({ uid, row }: SourceCounter, tables: readonly Table[]): string {
-  return tables[Math.floor(row / LINES_MAX)]?.whereOf({ uid: uid as Pair['uid'], line: row % LINES_MAX }) ?? `uid ${uid}`;
+function whereOf(counter: SourceCounter, tables: readonly Table[]): string {
+  const { row } = counter;
+  return tables[Math.floor(row / LINES_MAX)]?.whereOf(counter, row % LINES_MAX) ?? showCounter(counter);
+}
+
+function showCounter({ uid, key }: CounterName): string {
+  return key === undefined ? `uid ${uid}` : `key ${show(key)}`;
 }
 
 /** Describes the source for messages. */
-function nameOf(source: ImportSource): string {
-  if (source.type === 'redis') return `${redisName(source.redis)}, keys ${source.redis.prefix}UID`;
+function nameOf({ source, keys }: ImportArgs): string {
+  if (source.type === 'redis') return `${redisName(source.redis)}, keys ${source.redis.prefix}${keys === undefined ? 'UID' : 'KEY'}`;
   if (source.type === 'commands') return source.commands.length === 1 ? 'the command' : `${source.commands.length} commands`;
   return source.files.map((file) => (file === '-' ? 'standard input' : file)).join(', ');
 }
 
 /** Returns the resulting value of the counter, which is at least `to`. */
-async function advanceTo(client: SeqClient, uid: bigint, to: bigint): Promise<bigint> {
-  let { seq: current } = await client.current(uid);
+async function advanceTo(counter: Counter, to: bigint): Promise<bigint> {
+  let { seq: current } = await counter.current();
   while (current < to)
-    current = to - current > SKIP_MAX ? await client.advance(uid, min(to, current + ADVANCE_MAX)) : await skipNumbers(client, uid, to - current);
+    current = to - current > SKIP_MAX ? await counter.advance(min(to, current + ADVANCE_MAX)) : await skipNumbers(counter, to - current);
   return current;
 }
 
 /** Allocates and discards numbers. Unlike advance(), these calls share frames, so many uids cost one round trip. */
-async function skipNumbers(client: SeqClient, uid: bigint, count: bigint): Promise<bigint> {
-  const { last } = await client.nextRange(uid, Number(min(count, BigInt(RANGE_COUNT_MAX))));
+async function skipNumbers(counter: Counter, count: bigint): Promise<bigint> {
+  const { last } = await counter.nextRange(Number(min(count, BigInt(RANGE_COUNT_MAX))));
   return last;
 }
 
@@ -276,12 +295,17 @@ function min(one: bigint, other: bigint): bigint {
 }
 
 function summaryText(body: ReturnType<ImportState['result']> & { readonly source: string; readonly mode: ImportArgs['mode'] }): string {
-  const { source, mode, uidCount, ignoredCount, ignoredExample, behindCount, behind, leastAhead, highest } = body;
-  const lines = [`${uidCount.toLocaleString('en-US')} uids of ${source}; the highest number is ${highest}`];
-  if (ignoredCount > 0) lines.push(`${ignoredCount} keys are not uid counters and were skipped, such as ${show(ignoredExample)}`);
+  const { source, mode, uidCount, keyCount, keyExample, ignoredCount, ignoredExample, behindCount, behind, leastAhead, highest } = body;
+  const read =
+    keyCount === 0
+      ? `${uidCount.toLocaleString('en-US')} uids of ${source}`
+      : `${keyCount.toLocaleString('en-US')} keys of ${source}, such as ${show(keyExample)}`;
+  const lines = [`${read}; the highest number is ${highest}`];
+  if (ignoredCount > 0)
+    lines.push(`${ignoredCount} keys are not ${keyCount === 0 ? 'uid ' : ''}counters and were skipped, such as ${show(ignoredExample)}`);
   if (mode === 'dry-run') lines.push('nothing was changed');
   else if (behindCount === 0) lines.push(`NO OVERLAP: every counter is at or above its number in the source, by ${leastAhead ?? 0n} at least`);
   else lines.push(`OVERLAP: ${behindCount.toLocaleString('en-US')} counters are below the source; stop its writers, and run the import again`);
-  for (const { uid, source: seq, current } of behind) lines.push(`  uid ${uid}: ${seq} in the source, ${current} in seqsvr`);
+  for (const each of behind) lines.push(`  ${showCounter(each)}: ${each.source} in the source, ${each.current} in seqsvr`);
   return `${lines.join('\n')}\n`;
 }

@@ -1,7 +1,7 @@
 import { Cluster, Redis, ReplyError } from 'ioredis';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { ExternalSystemError } from '../../daemon/exit.js';
-import { type Pair, parsePair } from './counters.js';
+import { type Pair, parseKeyPair, parsePair, parseSourceKey } from './counters.js';
 import { type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
 
 /** The COUNT hint of SCAN, which bounds how long each call blocks Redis. */
@@ -17,6 +17,8 @@ const NOT_A_STRING = Symbol('no string');
 export interface RedisSource extends RedisOptions {
   /** A counter's key is this prefix followed by the uid. */
   readonly prefix: string;
+  /** If true, the text after the prefix is imported as a key instead of a uid. */
+  readonly hasKeys?: boolean;
   /** Keys to skip, without the prefix. They hold numbers but are not counters. */
   readonly except: readonly string[];
   /** Called for each skipped key, which has the prefix but is not a uid's counter. */
@@ -209,7 +211,7 @@ async function* scanServer(connection: Connection, source: RedisSource): AsyncGe
     for (const [at, key] of candidates.entries()) {
       const [error, value] = replies?.[at] ?? [new Error('no answer')];
       if (error !== null && !messageOf(error).startsWith('WRONGTYPE')) throw connection.failure(error);
-      const pair = pairOf(key, { value: error === null ? value : NOT_A_STRING, prefix: source.prefix });
+      const pair = (source.hasKeys === true ? keyPairOf : pairOf)(key, { value: error === null ? value : NOT_A_STRING, prefix: source.prefix });
       if (pair === undefined) source.onIgnored(key);
       else yield pair;
     }
@@ -217,8 +219,9 @@ async function* scanServer(connection: Connection, source: RedisSource): AsyncGe
 }
 
 /** A key such as `42:lock` is other data of a uid. Without a prefix, only keys that are uids can be counters. */
-function mayBeCounter(key: string, { prefix, except }: RedisSource): boolean {
+function mayBeCounter(key: string, { prefix, except, hasKeys = false }: RedisSource): boolean {
   const name = key.slice(prefix.length);
+  if (hasKeys) return !except.includes(name);
   return uidIn(name) !== undefined || (prefix !== '' && !/^\d+[^\p{L}\p{N}]/u.test(name) && !except.includes(name));
 }
 
@@ -231,8 +234,17 @@ function pairOf(key: string, { value, prefix }: { readonly value: unknown; reado
   if (typeof value !== 'string') return undefined;
   if (uid !== undefined) return parsePair({ uid, seq: value, line: 0 }, where);
   if (!/^\d+$/.test(value)) return undefined;
-  const advice = `is --prefix right? if the key is not a counter, skip it with --except ${show(name)}`;
+  const advice = `is --prefix right? if the key is not a counter, skip it with --except ${show(name)}; to import text, add --keys`;
   throw invalid(`${where} holds the number ${show(value)}, and ${show(name)} is not a uid: ${advice}`);
+}
+
+/** Returns `undefined` unless the value is an integer. Throws INVALID_ARGUMENT if a counter cannot be imported. */
+function keyPairOf(redisKey: string, { value, prefix }: { readonly value: unknown; readonly prefix: string }): Pair | undefined {
+  const key = redisKey.slice(prefix.length);
+  const where = `redis key ${show(redisKey)}`;
+  // GET does not find a name that is not UTF-8, because it was decoded. That must not pass for a deletion.
+  if (value === null) parseSourceKey(key, where);
+  return typeof value === 'string' && /^-?\d+$/.test(value) ? parseKeyPair({ key, seq: value, line: 0 }, where) : undefined;
 }
 
 /** Also accepts a uid in braces, which is a Redis Cluster hash tag. */

@@ -41,9 +41,11 @@ export function cellsOf({ options, ours, rivals, client }: Cast): readonly Cell[
   const [endpoint = ''] = ours.endpoints;
   const oneByOne: Target = { type: 'seqsvr', endpoints: ours.endpoints, frame: 1 };
   const rows: readonly (readonly [Part[], Cell | undefined])[] = [
-    [['next', 'etcd', 'postgres'], closed('next', 'ours', ours.as('ours', oneByOne), CALLERS)],
+    [['next', 'keys', 'write', 'etcd', 'postgres'], closed('next', 'ours', ours.as('ours', oneByOne), CALLERS)],
     [['next'], everysec && closed('next', 'ioredis everysec', everysec, CALLERS)],
     [['next'], always && closed('next', 'ioredis always', always, CALLERS)],
+    [['keys'], closed('keys', 'ours', ours.as('ours', { type: 'keys', endpoints: ours.endpoints }), CALLERS)],
+    [['write'], closed('write', 'ours', ours.as('ours', { type: 'write', endpoints: ours.endpoints }), CALLERS)],
     [['frames'], closed('frames', 'ours', ours.as('ours', { ...oneByOne, frame: FRAME }), FRAMES_AT_ONCE)],
     [['frames'], everysec && redisBenchmark('everysec', everysec)],
     [['frames'], always && redisBenchmark('always', always)],

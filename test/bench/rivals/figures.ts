@@ -12,7 +12,7 @@ export interface Figures {
 }
 
 /** The rows of the table, by the kind of work. Rows of one kind are compared with `ours` of that kind. */
-export type Work = 'next' | 'frames' | 'unary' | 'commit';
+export type Work = 'next' | 'keys' | 'write' | 'frames' | 'unary' | 'commit';
 
 /** One measurement and where it belongs. */
 export interface Measurement extends Figures {

@@ -13,6 +13,8 @@ export interface Verdict {
 
 const OURS: Row = { work: 'next', system: 'ours' };
 const IOREDIS: Row = { work: 'next', system: 'ioredis everysec' };
+const KEYS: Row = { work: 'keys', system: 'ours' };
+const WRITE: Row = { work: 'write', system: 'ours' };
 const FRAMES: Row = { work: 'frames', system: 'ours' };
 const REDIS_C: Row = { work: 'frames', system: 'redis-benchmark everysec' };
 const UNARY: Row = { work: 'unary', system: 'ours' };
@@ -36,7 +38,7 @@ const RAISE_BY = 10_000;
 /** Entries a second that have nothing to do with numbers, such as a decision of the arbiter. */
 const ENTRIES_IDLE = 5;
 
-/** The nine goals of the project, judged by medians of ratios within one run. */
+/** The goals of the project, judged by medians of ratios within one run. */
 export function verdictsOf(results: Results): readonly Verdict[] {
   const { measurements } = results;
   const atLeast = (goal: number, words: string, bound: number, ratio: Spread | undefined): Verdict => ({
@@ -69,6 +71,8 @@ export function verdictsOf(results: Results): readonly Verdict[] {
     scaleVerdict(results, 'sections'),
     entriesVerdict(results),
     waitsVerdict(results),
+    atLeast(10, 'key().next(): operations/s over next(uid)', 0.7, ratioOf(measurements, 'opsPerSecond', KEYS, OURS)),
+    atLeast(11, 'write(): operations/s over next()', 0.3, ratioOf(measurements, 'opsPerSecond', WRITE, OURS)),
   ];
 }
 

@@ -23,6 +23,8 @@ const WORKER_COLUMNS = ['workers of one host', 'load', 'ops/s', 'p99 ms', 'Alloc
 /** What each work is, for people. */
 const WORDS: Readonly<Record<Work, string>> = {
   next: 'next(), 256 callers',
+  keys: 'key().next(), 256 callers',
+  write: 'write(), 256 callers',
   frames: 'frames of 256, 16 at once',
   unary: 'unary Next, 64 callers',
   commit: 'one commit a number, 256 callers',

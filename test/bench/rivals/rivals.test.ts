@@ -44,7 +44,7 @@ describe('bench', () => {
   });
 
   it('judges every goal of the project, its bound included, and says what was not measured', () => {
-    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(18).fill(undefined));
+    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(20).fill(undefined));
     const next = (ops: number, p99Ms: number, serverCpuUs: number): Partial<Results> => ({
       measurements: [
         one('next', 'ours', 0, { opsPerSecond: ops, p99Ms, serverCpuUs }),
@@ -60,6 +60,14 @@ describe('bench', () => {
       measurements: [one('unary', 'ours', 0, { serverCpuUs }), one('unary', 'grpc-js echo', 0, { serverCpuUs: 10 })],
     });
     expect([reached(unary(11), 4), reached(unary(11.1), 4)]).to.deep.equal([[true], [false]]);
+  });
+
+  it('judges keys and writes by next() of the same round', () => {
+    const beside = (work: Measurement['work'], opsPerSecond: number) => ({
+      measurements: [one('next', 'ours', 0, {}), one(work, 'ours', 0, { opsPerSecond })],
+    });
+    expect([700, 699].flatMap((rate) => reached(beside('keys', rate), 10))).to.deep.equal([true, false]);
+    expect([300, 299].flatMap((rate) => reached(beside('write', rate), 11))).to.deep.equal([true, false]);
   });
 
   it('compares the tails of open loops only at rates that the other holds, and counts one that is not held as missed', () => {

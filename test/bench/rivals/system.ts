@@ -6,6 +6,8 @@ export type Target =
   | { readonly type: 'nobody' }
   /** Our own client; `frame` above 1: nextMany of so many uids a call. */
   | { readonly type: 'seqsvr'; readonly endpoints: readonly string[]; readonly frame: number }
+  /** Our own client: `key(k).next()`, or `uid(u).write()` of a record that takes no time to store. */
+  | { readonly type: 'keys' | 'write'; readonly endpoints: readonly string[] }
   /** A bare grpc-js client of the unary method Next; `route`: who tells the version of the routing table, nobody for the echo. */
   | { readonly type: 'unary'; readonly address: string; readonly route: string }
   | { readonly type: 'redis'; readonly port: number }

@@ -11,7 +11,7 @@ import { openNobody } from './nobody-driver.js';
 import { openLoop } from './open-loop.js';
 import { openPostgres } from './postgres-driver.js';
 import { openRedis } from './redis-driver.js';
-import { openSeqsvr } from './seqsvr-driver.js';
+import { openKeys, openSeqsvr, openWrite } from './seqsvr-driver.js';
 import { touch } from './touch.js';
 import { openUnary } from './unary-driver.js';
 
@@ -51,6 +51,10 @@ function open(target: Target, draw: () => number): Driver | Promise<Driver> {
       return openNobody();
     case 'seqsvr':
       return openSeqsvr(target);
+    case 'keys':
+      return openKeys(target);
+    case 'write':
+      return openWrite(target);
     case 'unary':
       return openUnary({ ...target, draw });
     case 'redis':

@@ -15,3 +15,15 @@ export async function openSeqsvr({ endpoints, frame }: { readonly endpoints: rea
     close: () => client.close(),
   };
 }
+
+/** Builds the key and its counter for every call, as a request handler does. */
+export async function openKeys({ endpoints }: { readonly endpoints: readonly string[] }): Promise<Driver> {
+  const client = await SeqClient.connect({ endpoints });
+  return { opsPerCall: 1, call: (draw) => client.key(`inbox/${draw()}`).next(), close: () => client.close() };
+}
+
+/** One operation is a whole write: reserve, store and settle. */
+export async function openWrite({ endpoints }: { readonly endpoints: readonly string[] }): Promise<Driver> {
+  const client = await SeqClient.connect({ endpoints });
+  return { opsPerCall: 1, call: (draw) => client.uid(draw()).write(() => undefined), close: () => client.close() };
+}

@@ -33,7 +33,7 @@ export class OurCluster {
     const cluster = await TestCluster.start({
       stores,
       allocs: 1,
-      storeConfig: { geometry: { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION } },
+      storeConfig: { geometry: { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION }, keySlots: 2 ** 26 },
       allocConfig: { adminListen },
       parentFolder: folder,
       placeOf: (name) => ({ host: '127.0.0.1', env: name.startsWith('alloc') ? allocEnv : {} }),

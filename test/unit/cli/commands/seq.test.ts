@@ -18,7 +18,7 @@ async function follow(looks: readonly Poll[], { count, format = 'table' }: { rea
     if (poll === undefined) throw new Error('it looked once too often');
     return typeof poll === 'bigint' ? Promise.resolve({ seq: poll, exact: true }) : Promise.reject(poll);
   };
-  const running = tail(42n, { current, clock, output }, { everyMs: 100, count, endMs: clock.nowMs() + looks.length * 100, format });
+  const running = tail({ uid: 42n }, { current, clock, output }, { everyMs: 100, count, endMs: clock.nowMs() + looks.length * 100, format });
   let code: number | Error | undefined;
   running.then(
     (value) => (code = value),

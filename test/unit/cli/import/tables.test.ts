@@ -50,7 +50,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
     `${TINYID}1\torder\t1\t5000\t1000\t1\t0\t2018-07-21\t2018-07-22\t3\n`,
     {
       refused:
-        "list:2: a uid must be a whole number in [0, 2^64), got 'order': let the query give each name its uid, such as SELECT CASE biz_type WHEN 'order' THEN 1 END AS uid, max_id AS seq",
+        "list:2: a uid must be a whole number in [0, 2^64), got 'order': add --keys to import text as keys, or let the query give each name its uid, such as SELECT CASE biz_type WHEN 'order' THEN 1 END AS uid, max_id AS seq",
     },
   ],
   [
