@@ -8,6 +8,7 @@ const { values } = parseArgs({
     endpoints: { type: 'string', default: '127.0.0.1:7070' },
     protos: { type: 'string' },
     uid: { type: 'string', default: '42' },
+    key: { type: 'string' },
     seconds: { type: 'string', default: '0' },
   },
 });
@@ -36,6 +37,15 @@ console.log(`current(${uid}): ${seq}${exact ? '' : ' at most'}`);
 const many = await client.nextMany([uid, 7n, 4_000_000_000n, uid]);
 console.log(`nextMany: ${many.map((answer) => (typeof answer === 'bigint' ? `${answer}` : answer.message)).join(', ')}`);
 highest = many[3];
+
+if (values.key !== undefined) {
+  const inbox = { key: values.key };
+  const written = await client.write(inbox, (number) => console.log(`write(${inbox.key}): stored under ${number}`));
+  for await (const stable of client.watch(inbox)) {
+    console.log(`watch(${inbox.key}): readers may read up to ${stable}`);
+    if (stable >= written) break;
+  }
+}
 
 const endMs = Date.now() + Number(values.seconds) * 1000;
 while (Date.now() < endMs) await take();

@@ -1,4 +1,5 @@
-// A client of seqsvr as one would write it in any language that has gRPC: from the .proto files alone, unary calls, nothing of our library.
+// A client of seqsvr as one would write it in any language that has gRPC: from the .proto files alone, nothing of our library.
+import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { credentials, loadPackageDefinition, Metadata, status } from '@grpc/grpc-js';
 import { loadSync } from '@grpc/proto-loader';
@@ -11,6 +12,10 @@ const TRY_TIMEOUT_MS = 2_000;
 const BACKOFF_MS = [20, 1_000];
 /** What a NextManyRequest may have. */
 const UIDS_PER_REQUEST_MAX = 10_000;
+/** How often write() stores a record that keeps being late. */
+const WRITES_MAX = 3;
+/** A Watch stream without a heartbeat for this long is given up, in ms. */
+const SILENCE_MAX_MS = 3_000;
 
 /** What a server said in the trailer `seqsvr-error-bin`, or a bare gRPC status, which never says what was done. */
 export class SeqsvrError extends Error {
@@ -32,6 +37,7 @@ function moreTelling(before, error) {
   return Object.assign(before, { definite: before.definite && error.definite });
 }
 
+/** A `counter` is a uid, such as 42n, or a key, such as { key: 'inbox/ada' }. */
 export class RawSeqClient {
   /** What it did beside plain calls. */
   counts = { tablesLearned: 0, redirectsFollowed: 0, retries: 0 };
@@ -44,20 +50,20 @@ export class RawSeqClient {
   /** `protoDir` has the folder seqsvr/v1 with the published files; `seeds` are addresses of any nodes. */
   constructor({ protoDir, seeds, timeoutMs = 10_000 }) {
     // 64-bit fields as text: a JavaScript number would lose digits above 2^53.
-    this.#protos = loadSync('seqsvr/v1/seq.proto', { includeDirs: [protoDir], longs: String, defaults: true });
+    this.#protos = loadSync('seqsvr/v1/seq.proto', { includeDirs: [protoDir], longs: String, enums: String, defaults: true });
     this.#seeds = seeds;
     this.#timeoutMs = timeoutMs;
   }
 
-  /** `count` neighbouring numbers for a uid: { first, last }. All are above `floor`, the highest number that the caller has seen. */
-  async next(uid, { count = 1, floor = 0n } = {}) {
-    const { first, last } = await this.#onOwner(uid, 'Next', { uid: `${uid}`, count, floor: `${floor}` });
+  /** `count` neighbouring numbers: { first, last }. All are above `floor`, the highest number that the caller has seen. */
+  async next(counter, { count = 1, floor = 0n } = {}) {
+    const { first, last } = await this.#onOwner(counter, isKey(counter) ? 'NextKey' : 'Next', { count, floor: `${floor}` });
     return { first: BigInt(first), last: BigInt(last) };
   }
 
   /** The last number handed out, and if it is exact: { seq, exact }. */
-  async current(uid) {
-    const { seq, exact } = await this.#onOwner(uid, 'Current', { uid: `${uid}` });
+  async current(counter) {
+    const { seq, exact } = await this.#onOwner(counter, isKey(counter) ? 'CurrentKey' : 'Current', {});
     return { seq: BigInt(seq), exact };
   }
 
@@ -76,8 +82,80 @@ export class RawSeqClient {
     return answers;
   }
 
+  /** Reserves a number, runs `store(seq)` and settles it. `store` must be an upsert: a late record is stored again. */
+  async write(counter, store) {
+    for (let attempt = 0; attempt < WRITES_MAX; attempt++) {
+      const id = randomUUID();
+      const elapsedMs = stopwatch();
+      const { seq, lastsMs } = await this.#onOwner(counter, 'Reserve', { id });
+      if (elapsedMs() >= lastsMs) continue;
+      // If this throws, the record may still be committed. The reservation is NOT settled, and expires.
+      await store(BigInt(seq));
+      const wasQuick = elapsedMs() < lastsMs;
+      // The owner decides. Our own clock counts only if the owner is unreachable or does not know this number.
+      const isInTime = await this.#onOwner(counter, 'Settle', { id }).then(
+        (settled) => (settled.seq === seq ? settled.outcome === 'SETTLE_OUTCOME_IN_TIME' : wasQuick),
+        () => wasQuick,
+      );
+      if (isInTime) return BigInt(seq);
+    }
+    throw new SeqsvrError({ code: 'TIMEOUT', definite: false, message: `the record was late ${WRITES_MAX} times` });
+  }
+
+  /** How far a reader may read, at least `after`. Ask BEFORE reading. */
+  async stable(counter, after = 0n) {
+    const { stable, latest, latestStableInMs } = await this.#onOwner(counter, 'Stable', { after: `${after}` });
+    // A new owner does not know yet, but `latest` becomes stable by time alone.
+    if (stable === undefined) await sleep(latestStableInMs);
+    const upTo = BigInt(stable ?? latest);
+    return upTo > after ? upTo : after;
+  }
+
+  /** Yields the stable number whenever it rises above `after`. One stream could watch many counters of an owner. */
+  async *watch(counter, after = 0n) {
+    let cursor = after;
+    for (let tries = 1; ; tries++) {
+      try {
+        for await (const stable of this.#watchOwner(counter, cursor)) {
+          if (stable <= cursor) continue;
+          [cursor, tries] = [stable, 1];
+          yield cursor;
+        }
+      } catch (error) {
+        if (!RETRYABLE.has(error.code)) throw error;
+      }
+      await this.#pause(tries, 0, Infinity);
+    }
+  }
+
   close() {
     for (const client of this.#clients.values()) client.close();
+  }
+
+  /** Yields stable numbers until the counter moves or its owner fails. */
+  async *#watchOwner(counter, after) {
+    // This makes progress even if owners change too often for any of them to know the stable number.
+    yield await this.stable(counter, after);
+    const { address } = await this.#onOwner(counter, 'Stable', {});
+    const stream = this.#clientOf(address, 'SeqService').Watch();
+    const silence = setTimeout(() => stream.cancel(), SILENCE_MAX_MS);
+    // The loop below gets every error but the one that follows our own final cancel().
+    stream.on('error', () => clearTimeout(silence));
+    stream.write({ add: [{ ...fieldOf(counter), watchId: 1, after: `${after}` }] });
+    try {
+      for await (const { events } of stream) {
+        silence.refresh();
+        for (const { stable, error } of events) {
+          if (error) throw new SeqsvrError(error, true);
+          if (stable !== undefined) yield BigInt(stable);
+        }
+      }
+    } catch (error) {
+      throw error instanceof SeqsvrError ? error : this.#errorOf(error, address);
+    } finally {
+      clearTimeout(silence);
+      stream.cancel();
+    }
   }
 
   async #nextGroup(address, { uids, group, answers, deadline }) {
@@ -103,16 +181,18 @@ export class RawSeqClient {
     return groups;
   }
 
-  /** One call to whoever owns the uid: follows redirects at once, waits before it asks again, learns the table anew. */
-  async #onOwner(uid, method, request) {
+  /** One call to the counter's owner: follows redirects at once, waits before it asks again, learns the table anew. */
+  async #onOwner(counter, method, fields) {
+    const request = { ...fieldOf(counter), ...fields };
     const deadline = Date.now() + this.#timeoutMs;
     let redirect;
     let last;
     for (let tries = 0, hops = 0; ; ) {
       try {
         const table = this.#table ?? (await this.#learn(deadline));
-        const address = redirect ?? ownerOf(table, uid) ?? anyAlloc(table);
-        return await this.#call(address, 'SeqService', method, request, deadline);
+        // The server hashes a key, so any AllocSvr can say who owns it.
+        const address = redirect ?? (isKey(counter) ? undefined : ownerOf(table, counter)) ?? anyAlloc(table);
+        return { ...(await this.#call(address, 'SeqService', method, request, deadline)), address };
       } catch (error) {
         if (!RETRYABLE.has(error.code)) throw error;
         last = moreTelling(last, error);
@@ -180,7 +260,9 @@ export class RawSeqClient {
     const [packed] = metadata?.get('seqsvr-error-bin') ?? [];
     if (packed) return new SeqsvrError(this.#protos['seqsvr.v1.ErrorDetail'].deserialize(packed), true);
     // From gRPC itself, or from something in between: nobody knows what was done.
-    const name = { [status.DEADLINE_EXCEEDED]: 'TIMEOUT', [status.INVALID_ARGUMENT]: 'INVALID_ARGUMENT' }[code] ?? 'UNAVAILABLE';
+    const name =
+      { [status.DEADLINE_EXCEEDED]: 'TIMEOUT', [status.INVALID_ARGUMENT]: 'INVALID_ARGUMENT', [status.UNIMPLEMENTED]: 'PROTOCOL' }[code] ??
+      'UNAVAILABLE';
     return new SeqsvrError({ code: name, definite: false, message: `${address}: ${details}` });
   }
 
@@ -193,6 +275,23 @@ export class RawSeqClient {
     this.#clients.set(key, made);
     return made;
   }
+}
+
+function isKey(counter) {
+  return typeof counter === 'object';
+}
+
+/** The request field that names a counter. An encoder would silently change ill-formed text, so it is refused here. */
+function fieldOf(counter) {
+  if (!isKey(counter)) return { uid: `${counter}` };
+  if (counter.key.isWellFormed()) return { key: counter.key };
+  throw new SeqsvrError({ code: 'INVALID_ARGUMENT', definite: true, message: 'a key must be well-formed Unicode' });
+}
+
+/** Measures ms by the clock that shows more, because the monotonic one stops while a machine is suspended. */
+function stopwatch() {
+  const [monotonicMs, wallMs] = [performance.now(), Date.now()];
+  return () => Math.max(performance.now() - monotonicMs, Date.now() - wallMs);
 }
 
 /** Section = (uid - first uid) / uids per section; the runs say whose it is, side by side from section 0 on. Undefined: nobody has it now. */

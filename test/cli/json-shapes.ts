@@ -5,6 +5,8 @@
  */
 export type Shape = string | readonly [Shape] | { readonly [key: string]: Shape };
 
+/** Exactly one of the two is present. */
+const COUNTER = { uid: 'uint64?', key: 'text?' };
 const VERSION = { generation: 'uint64', value: 'uint64' };
 const GEOMETRY = { firstUid: 'uint64', lastUid: 'uint64', uidsPerSection: 'number' };
 const RUN = { firstSection: 'number', lastSection: 'number', firstUid: 'uint64', lastUid: 'uint64' };
@@ -118,6 +120,7 @@ const BENCH = {
   reachedPerSecond: 'number',
   callers: 'number?',
   uids: 'number',
+  keys: 'number?',
   many: 'number',
   strict: 'boolean',
   warmUpMs: 'number',
@@ -130,14 +133,15 @@ const BENCH = {
   unmadeCount: 'number',
   latencyMs: LATENCY,
   violationCount: 'number',
-  violations: [{ uid: 'uint64', seq: 'uint64', after: 'uint64' }],
+  violations: [{ ...COUNTER, seq: 'uint64', after: 'uint64' }],
   isInterrupted: 'boolean',
 } as const;
 
 /** What `-o json` and `-o yaml` print, besides apiVersion and kind, by kind. A field may join one of them; none changes its meaning or leaves. */
 export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
-  Sequence: { uid: 'uint64', seq: 'uint64', first: 'uint64?', last: 'uint64?' },
-  CurrentSequence: { uid: 'uint64', seq: 'uint64', exact: 'boolean', time: 'time?' },
+  Sequence: { ...COUNTER, seq: 'uint64', first: 'uint64?', last: 'uint64?' },
+  StableSequence: { ...COUNTER, stable: 'uint64', latest: 'uint64', latestStableInMs: 'number' },
+  CurrentSequence: { ...COUNTER, seq: 'uint64', exact: 'boolean', time: 'time?' },
   ClusterStatus: { clusterId: 'text', health: 'text', problems: ['text'], alarmCount: 'number', routingVersion: VERSION, nodes: [NODE] },
   ClusterVersion: { version: 'text', isSkewed: 'boolean', nodes: [{ name: 'text', role: 'text', version: 'text' }], silent: ['text'] },
   ClusterLevel: {
@@ -264,6 +268,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     verdict: 'text',
     operationCount: 'number',
     uidCount: 'number',
+    keyCount: 'number',
     answeredCount: 'number',
     unknownCount: 'number',
     faultCount: 'number',
@@ -325,11 +330,13 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     mode: 'text',
     margin: 'uint64',
     uidCount: 'number',
+    keyCount: 'number',
+    keyExample: 'text?',
     ignoredCount: 'number',
     ignoredExample: 'text?',
     highest: 'uint64',
     behindCount: 'number',
-    behind: [{ uid: 'uint64', source: 'uint64', current: 'uint64' }],
+    behind: [{ ...COUNTER, source: 'uint64', current: 'uint64' }],
     leastAhead: 'text?',
   },
   ContextList: { file: 'text', contexts: [CONTEXT] },

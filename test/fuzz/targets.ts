@@ -10,7 +10,7 @@ import { dataDir } from './targets/data-dir.js';
 import { handoff } from './targets/handoff.js';
 import { history } from './targets/history.js';
 import { httpRequests } from './targets/http-requests.js';
-import { importTables } from './targets/import-tables.js';
+import { importKeys, importTables } from './targets/import-tables.js';
 import { levelRecords } from './targets/level-records.js';
 import { logChunk } from './targets/log-chunk.js';
 import { marker } from './targets/marker.js';
@@ -50,4 +50,5 @@ export const targets: readonly Target[] = [
   cli,
   history,
   importTables,
+  importKeys,
 ];

@@ -8,6 +8,7 @@ import { GATEWAY_MUTANTS } from './gateway-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
+import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { STORAGE_MUTANTS } from './storage-mutants.js';
 import { STORE_MUTANTS } from './store-mutants.js';
 import type { Mutant } from './mutant.js';
@@ -24,6 +25,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MODEL_MUTANTS,
   ...RAFT_MUTANTS,
   ...RPC_MUTANTS,
+  ...SECOND_FAULT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...STORE_MUTANTS,
 ];

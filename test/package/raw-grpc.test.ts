@@ -6,11 +6,17 @@ import { type MemorySeqInjection, MemorySeqServer } from '../../src/client/testi
 import { projectRoot } from '../project-root.js';
 import { installation, type Installation } from './installation.js';
 
+type RawCounter = bigint | { readonly key: string };
+
 /** What the test uses of examples/raw-grpc/seq-client.mjs, which has no types: it is what another language would have. */
 interface RawSeqClient {
   readonly counts: { readonly tablesLearned: number; readonly redirectsFollowed: number; readonly retries: number };
-  next(uid: bigint, options?: { count?: number; floor?: bigint }): Promise<{ first: bigint; last: bigint }>;
+  next(counter: RawCounter, options?: { count?: number; floor?: bigint }): Promise<{ first: bigint; last: bigint }>;
   nextMany(uids: readonly bigint[]): Promise<(bigint | Error)[]>;
+  current(counter: RawCounter): Promise<{ seq: bigint; exact: boolean }>;
+  write(counter: RawCounter, store: (seq: bigint) => unknown): Promise<bigint>;
+  stable(counter: RawCounter): Promise<bigint>;
+  watch(counter: RawCounter): AsyncGenerator<bigint, void>;
   close(): void;
 }
 
@@ -86,11 +92,59 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
     });
 
     it('runs from the package', async () => {
-      const { code, out, talk } = await stranger.run(process.execPath, ['raw-grpc/main.mjs', '--endpoints', stranger.address, '--uid', '5000042']);
+      const { code, out, talk } = await stranger.run(process.execPath, [
+        'raw-grpc/main.mjs',
+        '--endpoints',
+        stranger.address,
+        '--uid',
+        '5000042',
+        '--key',
+        'raw/main',
+      ]);
       expect(code, talk).to.equal(0);
       expect(out).to.match(/^next\(5000042\), 100 at once: 2 to 101$/m);
       expect(out).to.match(/^nextMany: 102, \d+, \d+, 103$/m);
+      expect(out).to.match(/^watch\(raw\/main\): readers may read up to \d+$/m);
     });
+
+    it('counts keys without hashing them, in the counters that seqctl uses', async () => {
+      const client = await clientOf([stranger.address]);
+      try {
+        const key = 'raw/e\u0301\u{1f600}';
+        const { last } = await client.next({ key }, { count: 5 });
+        const { out } = await stranger.run('seqctl', ['seq', 'next', '--key', key], { SEQSVR_ENDPOINTS: stranger.address });
+        expect(out).to.equal(`${last + 1n}\n`);
+        for (let call = 0; call < 40; call++) expect(await client.current({ key })).to.deep.equal({ seq: last + 1n, exact: false });
+        expect(client.counts.redirectsFollowed).to.be.greaterThan(0);
+      } finally {
+        client.close();
+      }
+    });
+
+    for (const [what, counter] of [
+      ['uid', 7_700_042n],
+      ['key', { key: 'raw/inbox' }],
+    ] as const) {
+      it(`keeps readers of a ${what} behind a slow writer with Reserve, Settle, Stable and Watch`, async () => {
+        const client = await clientOf([stranger.address]);
+        const watch = client.watch(counter);
+        try {
+          // A section that has changed owner takes one write timeout to know its stable numbers.
+          await client.stable(counter);
+          const first = await client.write(counter, () => undefined);
+          expect((await watch.next()).value).to.equal(first);
+          const pushed = watch.next();
+          await client.write(counter, async (slow) => {
+            expect(await client.write(counter, () => undefined)).to.equal(slow + 1n);
+            expect(await Promise.race([pushed, client.stable(counter)])).to.equal(first);
+          });
+          expect([(await pushed).value, await client.stable(counter)]).to.deep.equal([first + 2n, first + 2n]);
+        } finally {
+          await watch.return();
+          client.close();
+        }
+      });
+    }
 
     it('takes rising numbers while the uid moves from one AllocSvr to the other and back', async () => {
       const client = await clientOf([stranger.address]);

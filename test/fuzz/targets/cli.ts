@@ -1,7 +1,7 @@
 import { parseDurationMs } from '../../../src/base/duration.js';
 import { messageOf } from '../../../src/base/errors.js';
 import { COMMANDS } from '../../../src/cli/command-tree.js';
-import { parseConnection, parseFormat, parseInteger } from '../../../src/cli/connection.js';
+import { parseConnection, parseCounterArgs, parseFormat, parseInteger } from '../../../src/cli/connection.js';
 import { chooseCommand } from '../../../src/cli/program.js';
 import { parsePpm } from '../../../src/config/fields.js';
 import { splitAddress } from '../../../src/model/address.js';
@@ -31,6 +31,11 @@ const FLAGS = [
   '--port',
   '--force-new-cluster',
   '--bump',
+  '--key',
+  '--keys',
+  '--tls-key',
+  '--after',
+  '--wait',
   '--generation',
   '--',
 ];
@@ -108,6 +113,7 @@ function valueOf(word: string): Outcome {
     () => parsePpm(word),
     () => splitAddress(word),
     () => parseUid(word),
+    () => mustHold(parseCounterArgs({ key: word }).counter.key === word, 'a key stays as it was typed'),
     () => parseFormat(word),
     () => parseConnection({ endpoints: word, timeout: undefined, output: 'json' }),
     () => parseConnection({ endpoints: 'h:1', timeout: word, output: 'json' }),

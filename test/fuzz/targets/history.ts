@@ -1,7 +1,7 @@
 import { checkHistory } from '../../../src/verify/check-history.js';
 import { operationToLine, parseHistory, showViolations } from '../../../src/verify/history.js';
 import { timelineHtml } from '../../../src/verify/timeline.js';
-import { playedHistory, randomHistory } from '../../unit/verify/histories.js';
+import { forKey, playedHistory, randomHistory } from '../../unit/verify/histories.js';
 import { mustHold, outcomeOf, type Target } from '../target.js';
 
 const WORDS = [
@@ -11,6 +11,7 @@ const WORDS = [
   '"call":"advance"',
   '"to":"5"',
   '{"fault":"<b>","fromNs":1}',
+  '"key":"1"',
   'null',
   '-1',
   '1e999',
@@ -22,7 +23,8 @@ export const history: Target = {
   shape: { parts: 'one', payload: 'text', words: WORDS },
   generate(random) {
     const operations = random.chance(0.5) ? randomHistory(random) : playedHistory(random);
-    const lines = operations.map(operationToLine);
+    const key = random.chance(0.7) ? undefined : random.pick(['1', '<b>', '\ud800']);
+    const lines = operations.map((operation) => operationToLine(key === undefined ? operation : forKey(key, operation)));
     if (random.chance(0.2)) lines.push(operationToLine({ fault: 'kill', fromNs: 3 }));
     return Buffer.from(lines.join('\n'));
   },

@@ -1,5 +1,5 @@
-import type { SeqRange } from '../../../src/client/client.js';
-import type { Backend } from '../../../src/gateway/endpoints.js';
+import type { Counter, SeqRange } from '../../../src/client/client.js';
+import { type Backend, ENDPOINTS } from '../../../src/gateway/endpoints.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/request.js';
 import { HttpError } from '../../../src/gateway/response.js';
@@ -7,7 +7,14 @@ import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
 import type { Cost } from '../../../src/rpc/auth/authenticator.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
-const PATHS = ['/v1/uids/42:next', '/v1/uids/18446744073709551615:next', '/v1/uids/0', '/v1/uids:nextMany', '/v1/routes', '/openapi.json', '/'];
+const PATHS = [
+  '/v1/uids/42:next',
+  '/v1/uids/18446744073709551615:next',
+  '/v1/uids/0',
+  ...ENDPOINTS.map(({ path }) => path.replace('{uid}', '7')),
+  '/openapi.json',
+  '/',
+];
 const QUERIES = [
   '',
   '?timeout=1s',
@@ -42,11 +49,20 @@ const BODIES = [
   '{"uids":[],"strict":false}',
   '{"__proto__":{"count":1}}',
   '[{"count":1}]',
+  '{"key":"\\ud83d\\ude00"}',
+  '{"key":"\\ud83d"}',
+  '{"keys":["007","",7]}',
+  '{"key":"a","to":"9223372036854775808"}',
+  '{"id":"\\udc00","seq":"0"}',
+  '{"after":"9223372036854775807","waitMs":60000}',
   '{"floor":"-0"}',
   '"\\ud800"',
 ];
 
 const VALID = [
+  ...ENDPOINTS.filter(({ method }) => method === 'POST').map(
+    ({ path, example }) => `POST ${path.replace('{uid}', '7')}\n${HEADERS[0]}\n\n${JSON.stringify(example?.body)}`,
+  ),
   'POST /v1/uids/42:next?timeout=5s\ncontent-type: application/json\n\n{"count":5,"floor":"7","strict":true}',
   'POST /v1/uids/0:next\n\n',
   'GET /v1/uids/18446744073709551615?floor=9223372036854775807&strict=false\nseqsvr-timeout: 30s\nhost: 127.0.0.1:7080\n\n',
@@ -55,9 +71,46 @@ const VALID = [
   'GET /openapi.json\n\n',
 ];
 
+const counter: Pick<Counter, 'nextRange' | 'current' | 'advance' | 'reserve' | 'settle' | 'stability'> = {
+  nextRange: (count, options) => backend.client.nextRange(0n, count, options),
+  current: (options) => backend.client.current(0n, options),
+  advance: async (to) => {
+    mustHold(typeof to === 'bigint' && to >= 1n && to <= SEQ_MAX, 'a target is in its range');
+    return SEQ_MAX;
+  },
+  reserve: async ({ id = '' } = {}) => {
+    checkText(id, 128);
+    return { id, seq: SEQ_MAX, lastsMs: 1 };
+  },
+  settle: async (id) => {
+    checkText(id, 128);
+    return 'late';
+  },
+  stability: async ({ after, waitMs = 0 } = {}) => {
+    mustHold(typeof after === 'bigint' && after >= 0n && after <= SEQ_MAX, 'a cursor is in its range');
+    mustHold(Number.isInteger(waitMs) && waitMs >= 0 && waitMs <= 60_000, 'a long poll is in its bounds');
+    return { latest: SEQ_MAX, latestStableInMs: 1 };
+  },
+};
+
 /** A client that says what no client of ours would be asked. */
 const backend: Backend = {
   client: {
+    uid: (uid) => {
+      checkCall(uid, { timeoutMs: 1 });
+      return counter as Counter;
+    },
+    key: (key) => {
+      checkText(key, 512);
+      return counter as Counter;
+    },
+    nextManyKeys: (keys, options) => {
+      for (const key of keys) checkText(key, 512);
+      return backend.client.nextMany(
+        keys.map(() => 0n),
+        options,
+      );
+    },
     nextRange: (uid, count, options): Promise<SeqRange> => {
       checkCall(uid, options);
       mustHold(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 'a count is in its range');
@@ -110,6 +163,7 @@ async function outcomeOfRequest(
     const body = parseBody(bytes, head.headers);
     const call = {
       backend: () => backend,
+      longPoll: <Result>(wait: (signal: AbortSignal) => Promise<Result>) => wait(new AbortController().signal),
       requireReady: () => undefined,
       charge: (cost: Cost) => backend.charge('a', cost),
       limits: () => ({ timeoutMs, signal: new AbortController().signal }),
@@ -128,6 +182,11 @@ function checkCall(uid: unknown, options: { readonly timeoutMs?: number; readonl
   mustHold(timeoutMs >= 1 && timeoutMs <= GATEWAY_LIMITS.timeoutMaxMs, 'a wait is in its bounds');
   mustHold(typeof floor === 'bigint' && floor >= 0n && floor <= SEQ_MAX, 'a floor is in its range');
   mustHold(typeof strict === 'boolean', 'strict is true or false');
+}
+
+function checkText(text: string, bytesMax: number): void {
+  const bytes = Buffer.from(text);
+  mustHold(bytes.toString() === text && bytes.length >= 1 && bytes.length <= bytesMax, 'a key or an id is well-formed text within its limit');
 }
 
 function pairOf(header: string): [string, string] {

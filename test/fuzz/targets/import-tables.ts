@@ -1,10 +1,10 @@
-import { pairsOf } from '../../../src/cli/import/tables.js';
+import { type KeyOrigin, pairsOf } from '../../../src/cli/import/tables.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
 import type { SeededRandom } from '../../unit/seeded-random.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
-const HEADERS = ['uid,seq', 'seq,uid', 'id,biz_type,begin_id,max_id,step', 'biz_tag,max_id,step', 'a,b', 'sep=;', ''];
-const UIDS = ['0', '42', '"43"', '18446744073709551615', '18446744073709551616', 'order', '\\N', ''];
+const HEADERS = ['uid,seq', 'seq,uid', 'id,biz_type,begin_id,max_id,step', 'biz_tag,max_id,step', 'key,seq', 'a,b', 'sep=;', ''];
+const UIDS = ['0', '42', '"43"', '18446744073709551615', '18446744073709551616', 'order', '" a"', 'a\\tb', 'a|1', '\\N', ''];
 const SEQS = ['1', '5000.0', '1,234,567', '1.2E+03', '9223372036854775807', '9223372036854775808', '-1', ''];
 const SIGNS = [',', ';', '\t', '|', '"', '\r', '\n', '\r\n', '\0', '\u001b[31m', '\ufeff', 'PK\u0003\u0004'];
 
@@ -19,19 +19,31 @@ export const importTables: Target = {
     const rows = Array.from({ length: 1 + random.below(5) }, () => rowOf(random, width));
     return Buffer.from([...(header === '' ? [] : [header]), ...rows].join(random.pick(['\n', '\r\n', '\r'])));
   },
-  async feed(input) {
-    const [whole, inPieces] = [await outcomeOf(input, input.length), await outcomeOf(input, 3)];
-    mustHold(whole === inPieces, 'how a table is cut into pieces changes nothing');
-    mustHold(!/\p{Cc}/u.test(whole), 'no message has a sign that a terminal would obey');
-    return whole;
-  },
+  feed: (input) => feed(input, undefined),
 };
 
-async function outcomeOf(input: Uint8Array, pieceBytes: number): Promise<Outcome> {
+/** The same tables, read with --keys. */
+export const importKeys: Target = {
+  ...importTables,
+  name: 'import-keys',
+  about: 'tables that seqctl import --keys reads (cli/import/tables.ts)',
+  feed: (input) => feed(input, input.length % 2 === 0 ? 'database' : 'unknown'),
+};
+
+async function feed(input: Uint8Array, keys: KeyOrigin | undefined): Promise<Outcome> {
+  const [whole, inPieces] = [await outcomeOf(input, input.length, keys), await outcomeOf(input, 3, keys)];
+  mustHold(whole === inPieces, 'how a table is cut into pieces changes nothing');
+  mustHold(!/\p{Cc}/u.test(whole), 'no message has a sign that a terminal would obey');
+  return whole;
+}
+
+async function outcomeOf(input: Uint8Array, pieceBytes: number, keys: KeyOrigin | undefined): Promise<Outcome> {
   let count = 0;
   try {
-    for await (const { uid, seq, line } of pairsOf({ chunks: cut(input, pieceBytes), name: 'table' })) {
-      mustHold(uid >= 0n && uid <= UID_MAX && seq >= 0n && seq <= SEQ_MAX, 'a pair is a uid and a number');
+    for await (const { uid, key, seq, line } of pairsOf({ chunks: cut(input, pieceBytes), name: 'table', keys })) {
+      if (keys === undefined) mustHold(uid !== undefined && uid >= 0n && uid <= UID_MAX, 'a pair has a uid');
+      else mustHold(key !== undefined && /^[^\ufffd]+$/.test(key) && Buffer.byteLength(key) <= 512, 'a pair has an intact key');
+      mustHold(seq >= 0n && seq <= SEQ_MAX, 'a pair has a number');
       mustHold(line > count, 'each pair has a line of its own');
       count += 1;
     }

@@ -33,6 +33,10 @@ function faultsBy(keyword: string, rule: unknown, { value, schema, named, at }: 
       return fault(typeof value === 'number' && value < Number(rule));
     case 'maximum':
       return fault(typeof value === 'number' && value > Number(rule));
+    case 'minLength':
+      return fault(typeof value === 'string' && Array.from(value).length < Number(rule));
+    case 'maxLength':
+      return fault(typeof value === 'string' && Array.from(value).length > Number(rule));
     case 'minItems':
       return fault(Array.isArray(value) && value.length < Number(rule));
     case 'maxItems':

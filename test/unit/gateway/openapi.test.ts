@@ -63,12 +63,13 @@ describe('the description of the HTTP gateway', () => {
       expect(status, path).to.equal(200);
       expect(faultsOf(json, ref(answers), SCHEMAS), path).to.deep.equal([]);
       expect(faultsOf(example!.answer, ref(answers), SCHEMAS), path).to.deep.equal([]);
-      // What says something of the cluster differs from cluster to cluster.
-      if (isCall) expect(json).to.deep.equal(example!.answer);
+      // What says something of the cluster differs from cluster to cluster, and the time left from call to call.
+      if (isCall) expect({ ...json, lastsMs: 0 }).to.deep.equal({ ...example!.answer, lastsMs: 0 });
     }
   });
 
-  it('says of bodies what is taken: whatever its schema refuses is refused', async () => {
+  it('says of bodies what is taken: whatever its schema refuses is refused', async function () {
+    this.timeout(20_000);
     const values = [
       0,
       1,
@@ -95,10 +96,10 @@ describe('the description of the HTTP gateway', () => {
       many(1_001),
     ];
     let refusedCount = 0;
-    for (const { method, path, bodyFields } of ENDPOINTS) {
+    for (const { method, path, bodyFields, example } of ENDPOINTS) {
       for (const [key, field] of Object.entries(bodyFields ?? {})) {
         for (const value of values) {
-          const body = { ...(bodyFields?.['uids'] === undefined ? {} : { uids: ['1'] }), [key]: value };
+          const body = { ...example?.body, waitMs: undefined, [key]: value };
           const { status, json } = await ask(gateway.address, { method, path: `${path.replace('{uid}', '1')}?timeout=20ms`, body });
           const isRefused = status === 400 && json.error?.['code'] === 'INVALID_ARGUMENT';
           expect(isRefused, `${path} ${key} ${JSON.stringify(value).slice(0, 40)}`).to.equal(faultsOf(value, field.schema, SCHEMAS).length > 0);
@@ -122,7 +123,11 @@ describe('the description of the HTTP gateway', () => {
     check(await ask(gateway.address, { path: '/v1/uids/x' }));
     for (const code of Object.keys(ERRORS) as (keyof typeof ERRORS)[]) {
       const fail = (): Promise<never> => Promise.reject(new SeqError(code, 'no', { retryAfterMs: 5 }));
-      gateway.serve({ client: { nextRange: fail, nextMany: fail, current: fail }, table: () => undefined, charge: () => undefined });
+      gateway.serve({
+        client: { nextRange: fail, nextMany: fail, current: fail, nextManyKeys: fail, uid: () => expect.fail(), key: () => expect.fail() },
+        table: () => undefined,
+        charge: () => undefined,
+      });
       const reply = await ask(gateway.address, { path: '/v1/uids/1' });
       expect(reply.status, code).to.equal(HTTP_STATUS[code]);
       check(reply);

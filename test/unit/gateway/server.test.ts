@@ -274,7 +274,11 @@ describe('HttpGateway', () => {
   it('answers 500 to a bug, tells the process, and shows nothing of it', async () => {
     const bug = new Error('the secret');
     const fail = (): Promise<never> => Promise.reject(bug);
-    gateway.serve({ client: { nextRange: fail, nextMany: fail, current: fail }, table: () => undefined, charge: () => undefined });
+    gateway.serve({
+      client: { nextRange: fail, nextMany: fail, current: fail, nextManyKeys: fail, uid: () => expect.fail(), key: () => expect.fail() },
+      table: () => undefined,
+      charge: () => undefined,
+    });
     const { status, text } = await get('/v1/uids/1');
     expect([status, text.includes('secret')]).to.deep.equal([500, false]);
     expect(bugs.splice(0)).to.deep.equal([bug]);

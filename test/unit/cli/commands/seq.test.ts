@@ -1,7 +1,10 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
-import { tail } from '../../../../src/cli/commands/seq.js';
+import { tail, untilKnown } from '../../../../src/cli/commands/seq.js';
+import { parseCounterArgs } from '../../../../src/cli/connection.js';
 import type { Format } from '../../../../src/cli/output.js';
+import { runProgram } from '../../../../src/cli/program.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 /** What is seen at each look: a number, or why none. */
@@ -58,5 +61,56 @@ describe('seq tail', () => {
     expect(data.map((line) => line.split('\n').length)).to.deep.equal([2, 2]);
     expect(JSON.parse(data[1] ?? '')).to.include({ apiVersion: 'seqsvr/v1', kind: 'CurrentSequence', uid: '42', seq: '6', exact: true });
     expect((await follow([5n], { format: 'yaml' })).data[0]).to.match(/^---\napiVersion: seqsvr\/v1\n/);
+  });
+});
+
+describe('--key', () => {
+  it('stays text, whatever it looks like', async function () {
+    this.timeout(20_000);
+    await using server = await MemorySeqServer.start();
+    for (const flags of [...['007', '7', '1e3', 'true', 'help', 'tail', '"a"', ' a'].map((key) => ['--key', key]), ['--key=-x']]) {
+      let printed = '';
+      const output = { out: (text: string) => void (printed += text), talk: (line: string) => expect.fail(line) };
+      await runProgram(['seq', 'next', '--endpoints', server.address, '-o', 'json', ...flags], { name: 'seqctl', output });
+      expect(JSON.parse(printed)).to.deep.equal({ apiVersion: 'seqsvr/v1', kind: 'Sequence', key: flags[1] ?? '-x', seq: '1' });
+    }
+  });
+
+  it('is the TLS key file beside a uid, and the counter without one', () => {
+    const tls = { ca: 'ca.crt', cert: 'ada.crt', key: 'ada.key', tokenFile: undefined };
+    expect(parseCounterArgs({ ...tls, uid: '42' })).to.deep.include({ counter: { uid: 42n }, tls });
+    expect(parseCounterArgs({ ...tls, key: '42', 'tls-key': 'ada.key' })).to.deep.include({ counter: { key: '42' }, tls });
+  });
+
+  for (const [flags, rule] of [
+    [{}, 'a uid or --key TEXT is required'],
+    [{ uid: '42', key: 'a' }, 'not both'],
+    [{ uid: 'invoice-2026' }, 'for text, use --key'],
+    [{ key: '' }, '1 to 512 bytes'],
+    [{ key: 'caf\ufffd' }, 'well-formed UTF-8'],
+    [{ ca: 'ca.crt', cert: 'ada.crt', key: 'ada.key' }, '--tls-key'],
+  ] as const) {
+    it(`refuses ${JSON.stringify(flags)}`, () => expect(() => parseCounterArgs(flags)).to.throw(SeqError, rule));
+  }
+});
+
+describe('seq stable while the owner does not know', () => {
+  const unknown = { latest: 102n, latestStableInMs: 9_800 };
+  const output = { out: () => undefined, talk: () => undefined };
+
+  it('reports the latest number only once its time has passed', async () => {
+    const clock = new VirtualClock();
+    const seen: bigint[] = [];
+    void untilKnown(unknown, { after: 100n, endMs: Number.POSITIVE_INFINITY, clock, output }).then(({ stable }) => seen.push(stable));
+    await clock.elapse(9_799);
+    expect(seen).to.deep.equal([]);
+    await clock.elapse(1);
+    expect(seen).to.deep.equal([102n]);
+  });
+
+  it('fails at once if that is after the timeout', async () => {
+    const clock = new VirtualClock();
+    const failure = await untilKnown(unknown, { after: 0n, endMs: clock.nowMs() + 9_799, clock, output }).catch((error: unknown) => error);
+    expect([SeqError.is(failure, 'TIMEOUT'), clock.timerCount]).to.deep.equal([true, 0]);
   });
 });

@@ -122,6 +122,15 @@ describe('seqctl import', () => {
     expect([again.code, (await client.current(1)).seq], again.told).to.deep.equal([0, 15n]);
   });
 
+  it('advances keys with --keys, and leaves the uid with the same digits alone', async () => {
+    const file = fileOf('biz_tag,max_id\n42,5000\norder,9000000000\n');
+    await refused(['--file', file], 'add --keys');
+    const before = await run('--keys', '--file', file, '--shadow');
+    expect([before.code, before.out.includes("key 'order': 9000000000 in the source, 0 in seqsvr")]).to.deep.equal([1, true]);
+    expect(JSON.parse((await run('--keys', '--file', file, '--yes', '-o', 'json')).out)).to.include({ uidCount: 0, keyCount: 2, behindCount: 0 });
+    expect([...(await client.nextManyKeys(['42', 'order'])), await client.next(42)]).to.deep.equal([5_001n, 9_000_000_001n, 1n]);
+  });
+
   async function lifted(args: readonly string[], comes: Readonly<Record<string, bigint>>): Promise<void> {
     const ran = await run(...args, '--yes', '-o', 'json');
     expect([ran.code, ran.code === 0 && JSON.parse(ran.out).uidCount], ran.told).to.deep.equal([0, Object.keys(comes).length]);

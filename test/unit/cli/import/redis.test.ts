@@ -60,6 +60,17 @@ describe('an import from Redis', () => {
     expect(await imported(source)).to.equal('7:55 42:70, not s[1]:7:lock s[1]:version s[1]:note s[1]:8 s[1]:list');
   });
 
+  it('takes the text after the prefix as a key, if its value is a number', async () => {
+    const names = ['seq:007', 'seq:{7}:inbox', 'seq:note', 'seq:version'];
+    script = { ...STANDALONE, [SCAN]: ['0', names], 'get seq:007': '5', 'get seq:{7}:inbox': '6', 'get seq:note': 'hello' };
+    expect(await imported({ hasKeys: true, except: ['version'] })).to.equal("'007':5 '{7}:inbox':6, not seq:version seq:note");
+  });
+
+  it('does not take a name that is not UTF-8 for a deleted key', async () => {
+    script = { ...STANDALONE, [SCAN]: ['0', ['seq:caf\ufffd']], 'get seq:caf\ufffd': null };
+    expect(await imported({ hasKeys: true })).to.include('a key must be well-formed UTF-8');
+  });
+
   it('asks a Redis that knows no HELLO for its INFO', async () => {
     script = { info: 'redis_version:5.0.7\r\nredis_mode:standalone\r\nrole:master\r\n', [SCAN]: ['0', ['seq:1']], 'get seq:1': '5' };
     expect(await imported()).to.equal('1:5');
@@ -138,7 +149,7 @@ describe('an import from Redis', () => {
     const pairs: string[] = [];
     const source = { host: '127.0.0.1', port, ...login, prefix: 'seq:', except: [], onIgnored: (key: string) => ignored.push(key), ...change };
     try {
-      for await (const { uid, seq } of redisPairs(source)) pairs.push(`${uid}:${seq}`);
+      for await (const { uid, key, seq } of redisPairs(source)) pairs.push(`${uid ?? `'${key}'`}:${seq}`);
     } catch (error) {
       if (error instanceof SeqError) return `${error.code} ${error.message}`;
       throw error;

@@ -1,9 +1,12 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
-import { ageOf, nextDelayMs, snapshotList } from '../../../../src/cli/snapshot/schedule.js';
+import { ageOf, nextDelayMs, snapshotList, snapshotSchedule } from '../../../../src/cli/snapshot/schedule.js';
+import { processTerminal } from '../../../../src/cli/terminal.js';
 import { backupName } from '../../../../src/store/snapshot/retention.js';
 import { usedCluster, writeSnapshot } from '../../store/snapshot/fixture.js';
+import { expectIdle } from '../../idle.js';
 import { TestFolder } from '../../store/storage/disk.js';
+import { VirtualClock } from '../../virtual-clock.js';
 
 const DAY_MS = 86_400_000;
 
@@ -42,5 +45,41 @@ describe('the age of a backup', () => {
     } finally {
       await folder.remove();
     }
+  });
+});
+
+describe('a schedule that begins in an empty folder', () => {
+  const outage = new Error('no leader');
+
+  /** Runs until each attempt has had its outcome. Returns the number of attempts, or the error that ended it. */
+  async function run(outcomes: readonly (Error | 'saved')[]): Promise<unknown> {
+    const folder = await TestFolder.make();
+    const clock = new VirtualClock();
+    let stop: (reason: string) => void;
+    const requested = new Promise<string>((resolve) => (stop = resolve));
+    let attemptCount = 0;
+    const takeBackup = async (): Promise<void> => {
+      const outcome = outcomes[attemptCount++];
+      if (attemptCount === outcomes.length) stop('SIGTERM');
+      if (outcome instanceof Error) throw outcome;
+    };
+    const connection = { endpoints: [], timeoutMs: 1, isTimeoutGiven: false, output: 'table' } as const;
+    const args = { ...connection, folder: folder.path, everyMs: 1_000, keep: 3, isOnce: false, metricsFile: undefined };
+    const streams = { output: { out: () => undefined, talk: () => undefined }, terminal: processTerminal };
+    const ended = snapshotSchedule(args, streams, { clock, takeBackup, listen: () => ({ requested, dispose: () => undefined }) }).then(
+      () => attemptCount,
+      (error: unknown) => error,
+    );
+    await expectIdle(() => ended, clock);
+    await folder.remove();
+    return ended;
+  }
+
+  it('ends if its first backup fails', async () => {
+    expect(await run([outage, 'saved'])).to.equal(outage);
+  });
+
+  it('outlasts failures once a backup has succeeded', async () => {
+    expect(await run(['saved', outage, outage, 'saved'])).to.equal(4);
   });
 });
