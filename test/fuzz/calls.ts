@@ -31,6 +31,8 @@ export type Answered = { readonly answer: unknown; readonly request: unknown } |
 /** One call to a service as grpc-js would make it, without its sockets. */
 export class Call {
   readonly method: Method;
+  /** `undefined` if the bytes could not be decoded. */
+  readonly request: unknown;
   answered: Answered = 'pending';
 
   /** `deadline`: by the wall clock of the stage. */
@@ -46,6 +48,7 @@ export class Call {
       this.answered = { refused: `no message: ${error instanceof Error ? error.message : String(error)}` };
       return;
     }
+    this.request = request;
     if (definition.responseStream) this.#stream(handle, request, answer);
     else
       handle({ request, getDeadline: () => deadline, cancelled: false }, (error, value) => {
@@ -80,7 +83,7 @@ export class Call {
   }
 }
 
-function methodOf(services: readonly Service[], { service, method }: Method): { readonly definition: Definition; readonly handle: Handle } {
+export function methodOf(services: readonly Service[], { service, method }: Method): { readonly definition: Definition; readonly handle: Handle } {
   const found = services.find(({ definition }) => definition[method]?.path.startsWith(`/seqsvr.v1.${service}/`));
   if (found === undefined) throw new Error(`there is no ${service}.${method} on this stage`);
   return { definition: found.definition[method] as unknown as Definition, handle: found.implementation[method] as unknown as Handle };

@@ -6,6 +6,7 @@ import { encodeCommand } from '../../src/store/state/command-codec.js';
 import type { Command } from '../../src/store/state/command.js';
 import type { Result } from '../../src/store/state/state-machine.js';
 import type { StoreState } from '../../src/store/state/state.js';
+import { SeededRandom } from '../unit/seeded-random.js';
 import { A, B } from '../unit/store/api/placement-fixture.js';
 import { INIT, section } from '../unit/store/fixture.js';
 import { ReplicaWatch } from './watch-replica.js';
@@ -15,6 +16,7 @@ export class StageNode {
   readonly watch = new ReplicaWatch();
   readonly raft = { role: 'leader', term: 1, leaderId: 1, log: { firstIndex: 1, lastIndex: 1, commitIndex: 1, appliedIndex: 1 } };
   readonly identity = { clusterId: INIT.clusterId, nodeId: 1, nodeUuid: '1'.repeat(32) };
+  readonly random = new SeededRandom(1);
   readonly isRemoved = false;
   readonly level: LevelKeeper;
   proposedCount = 0;
@@ -22,7 +24,7 @@ export class StageNode {
 
   constructor(clock: Clock) {
     const members = [1, 2, 3].map((id) => ({ id, name: `s${id}`, nodeUuid: String(id).repeat(32), peerAddress: `p${id}:1`, address: `h${id}:1` }));
-    this.#run({ ...INIT, members });
+    this.#run({ ...INIT, level: NEWEST_LEVEL, members });
     for (const caller of [A, B]) this.#run({ type: 'register', ...caller, address: `${caller.allocId}:7000`, zone: '' });
     const runs = [
       { ...A, firstSection: section(0), sectionCount: 35 },

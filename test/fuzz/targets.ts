@@ -5,6 +5,7 @@ import { assignments } from './targets/assignments.js';
 import { clientReplies } from './targets/client-replies.js';
 import { commands } from './targets/commands.js';
 import { config } from './targets/config.js';
+import { counterRequests } from './targets/counter-requests.js';
 import { countersFile } from './targets/counters-file.js';
 import { dataDir } from './targets/data-dir.js';
 import { handoff } from './targets/handoff.js';
@@ -28,6 +29,7 @@ import { storeServiceTarget } from './targets/store-service.js';
 export const targets: readonly Target[] = [
   seqService,
   opsFrames,
+  counterRequests,
   httpRequests,
   storeServiceTarget,
   placementServiceTarget,

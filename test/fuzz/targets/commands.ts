@@ -1,3 +1,4 @@
+import { NEWEST_LEVEL } from '../../../src/model/cluster-level.js';
 import { type ConfChange, decodeConfChange, encodeConfChange } from '../../../src/raft/conf-change.js';
 import type { Entry } from '../../../src/raft/types.js';
 import { encodeCommand } from '../../../src/store/state/command-codec.js';
@@ -22,7 +23,9 @@ export const commands: Target = {
   about: 'committed entries, commands and membership changes, applied by two replicas (store/state/command-codec.ts, store/state/state-machine.ts)',
   shape: { parts: 'frames', payload: 'proto' },
   generate(random) {
-    const frames: Frame[] = random.chance(0.97) ? [{ kind: COMMAND, payload: encodeCommand(random.chance(0.95) ? INIT : anyInit(random)) }] : [];
+    const frames: Frame[] = random.chance(0.97)
+      ? [{ kind: COMMAND, payload: encodeCommand(random.chance(0.95) ? random.pick([INIT, { ...INIT, level: NEWEST_LEVEL }]) : anyInit(random)) }]
+      : [];
     const known = TestReplica.with(...[1, 2, 3].map((id) => run(`a${id}`)));
     for (const id of [1, 2, 3])
       frames.push({ kind: COMMAND, payload: encodeCommand({ type: 'register', ...run(`a${id}`), address: `a${id}:7000`, zone: '' }) });

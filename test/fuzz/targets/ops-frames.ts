@@ -117,7 +117,7 @@ function act({ store }: ExchangeFixture, step: Step, { stream }: StreamWatch): v
 
 /** A frame that was sent, and what its caller knows of it. */
 interface Sent {
-  readonly ops: readonly { readonly uid: bigint; readonly count: number; readonly floor: bigint }[];
+  readonly ops: readonly { readonly uid: bigint; readonly count: number; readonly floor: bigint; readonly isPlain: boolean }[];
   /** Of each operation's uid, the highest number that had been returned before the frame was sent. */
   readonly seen: readonly bigint[];
   readonly answered: Set<number>;
@@ -169,7 +169,9 @@ class StreamWatch {
   #taken(frame: OpsFrame | Error): void {
     if (frame instanceof Error || this.isOver || this.#byId.has(frame.id)) return;
     const ops = Array.from({ length: frame.opCount }, (_, place) => ({
-      uid: frame.uids.big(place),
+      // This cluster has no key slots, so a key is refused like a uid outside of its range.
+      uid: frame.keys === undefined ? frame.uids.big(place) : 2n ** 64n - 1n,
+      isPlain: (frame.kinds?.low(place) ?? 0) === 0,
       count: frame.counts?.low(place) ?? 1,
       floor: frame.floors?.bigFor(place) ?? 0n,
     }));
@@ -194,6 +196,8 @@ class StreamWatch {
       const error = refused.get(place);
       const seq = seqs.big(at);
       if (error !== undefined) mustHold(error.definite && seq === 0n, 'a refusal is definite, and has no number');
+      // The target counter-requests checks the numbers of the other kinds.
+      else if (!op.isPlain) continue;
       else if (op.count === 0) this.#numbers.current(op, sent.seen[place] ?? 0n, seq);
       else this.#numbers.handedOut(op, sent.seen[place] ?? 0n, seq);
       this.outcomes.push(error === undefined ? `ok ${op.count === 0 ? 'current' : 'next'}` : `${error.code} ${error.message}`);

@@ -26,6 +26,9 @@ const NAMES = [
   'removeAlloc',
   'getSets',
   'setSets',
+  'enableKeys',
+  'retireKeys',
+  'raiseWriteTimeout',
 ];
 const METHODS: readonly Method[] = NAMES.map((method) => ({ service: 'PlacementService', method }));
 const ELECTION_MAX_MS = 1_000;

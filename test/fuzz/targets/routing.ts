@@ -1,7 +1,7 @@
 import { SeqError } from '../../../src/base/errors.js';
 import { RoutingCache } from '../../../src/client/routing/table.js';
-import { sectionCountOf } from '../../../src/model/geometry.js';
 import { type AllocId, parseUid, toEpoch } from '../../../src/model/ids.js';
+import { makeKeySlots, type SectionLayout, totalSectionCountOf } from '../../../src/model/keys.js';
 import { diffTables } from '../../../src/model/routing-delta.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { isNewer } from '../../../src/model/version.js';
@@ -14,6 +14,7 @@ import { bigints } from '../watch-replica.js';
 
 const [TABLE, DELTA] = [0, 1];
 const GEOMETRY = { firstUid: 100n, lastUid: 1_099n, uidsPerSection: 50 };
+const WITH_KEYS = { geometry: GEOMETRY, keySlots: makeKeySlots(40, new Uint8Array(16)), writeTimeoutMs: 20_000, driftPpm: 85_000, marginMs: 100 };
 
 /** Whole tables and changes, in the order in which replies bring them. */
 export const routing: Target = {
@@ -90,20 +91,21 @@ function bytesOf(table: RoutingTable): Uint8Array {
   return common.RoutingTable.encode(tableToWire(table)).finish();
 }
 
-function tableOf(random: SeededRandom, value: number): RoutingTable {
+function tableOf(random: SeededRandom, value: number, hadKeys = false): RoutingTable {
+  const layout = hadKeys || random.chance(0.25) ? WITH_KEYS : { geometry: GEOMETRY };
   const allocs = ['a1', 'a2', 'a3'].map((id) => ({ id: id as AllocId, address: `${id}:7000`, zone: random.pick(['', 'z1']) }));
   return {
     version: { generation: 7, value },
-    geometry: GEOMETRY,
+    ...layout,
     allocs,
     stores: [{ id: 1, name: 's1', address: 's1:1' }],
-    runs: runsOf(random, allocs.length),
+    runs: runsOf(random, allocs.length, layout),
   };
 }
 
-function runsOf(random: SeededRandom, allocCount: number): RoutingTable['runs'] {
+function runsOf(random: SeededRandom, allocCount: number, layout: SectionLayout): RoutingTable['runs'] {
   const runs = [];
-  for (let left = sectionCountOf(GEOMETRY); left > 0; ) {
+  for (let left = totalSectionCountOf(layout); left > 0; ) {
     const sectionCount = 1 + random.below(left);
     runs.push({ sectionCount, alloc: random.chance(0.2) ? undefined : random.below(allocCount), epoch: toEpoch(random.below(5)) });
     left -= sectionCount;
@@ -112,8 +114,8 @@ function runsOf(random: SeededRandom, allocCount: number): RoutingTable['runs'] 
 }
 
 function changed(table: RoutingTable, value: number, random: SeededRandom): RoutingTable {
-  const next = tableOf(random, value);
+  const next = tableOf(random, value, table.keySlots !== undefined);
   const allocs = random.chance(0.3) ? next.allocs.slice(1) : next.allocs;
   const stores = random.chance(0.3) ? [] : table.stores;
-  return { ...next, allocs, stores, runs: runsOf(random, allocs.length) };
+  return { ...next, allocs, stores, runs: runsOf(random, allocs.length, next) };
 }

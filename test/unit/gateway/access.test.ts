@@ -31,6 +31,11 @@ const MAY: Readonly<Record<string, readonly Role[] | 'anyone'>> = {
   next: ['client', 'alloc', 'admin'],
   current: ['client', 'alloc', 'admin'],
   nextMany: ['client', 'alloc', 'admin'],
+  ...Object.fromEntries(
+    ['nextKey', 'currentKey', 'nextManyKeys', 'advanceKey', 'reserve', 'settle', 'stable', 'reserveKey', 'settleKey', 'stableKey'].map(
+      (name) => [name, ['client', 'alloc', 'admin']] as const,
+    ),
+  ),
   routes: ROLES,
   ready: 'anyone',
   describe: ROLES,
@@ -121,7 +126,7 @@ describe('the HTTP gateway with TLS', () => {
     for (const [role, own] of callers) {
       for (const { name, method, path, example } of ALL_ENDPOINTS) {
         const body = example?.body === undefined ? '' : JSON.stringify(example.body);
-        const { status, headers, json } = await ask({ method, path: path.replace('{uid}', '42'), own, body });
+        const { status, headers, json } = await ask({ method, path: path.replace('{uid}', example?.path['uid'] ?? ''), own, body });
         const may = MAY[name];
         const wanted = may === 'anyone' ? 200 : role === undefined ? 401 : may?.includes(role) ? 200 : 403;
         expect(status, `${role ?? 'nobody'} asks for ${name}`).to.equal(wanted);

@@ -1,0 +1,200 @@
+import { isUtf8 } from 'node:buffer';
+import { OP_KIND, type OpsFrame, type OpsReply, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
+import { makeKeySlots } from '../../../src/model/keys.js';
+import type * as wire from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { Handlers, type Service } from '../../../src/rpc/server/service.js';
+import { ExchangeFixture, FakeStream } from '../../unit/alloc/api/exchange-fixture.js';
+import { encodeReference } from '../../unit/rpc/plain.js';
+import type { SeededRandom } from '../../unit/seeded-random.js';
+import { Call, methodOf, noBugs } from '../calls.js';
+import { type Frame, packFrames, unpackFrames } from '../frames.js';
+import { randomMessage, requestTypeOf, typeOf } from '../messages.js';
+import { settled } from '../settled.js';
+import { mustHold, type Outcome, type Target } from '../target.js';
+
+const METHODS = ['exchange', 'exchange', 'watch', 'reserve', 'settle', 'stable', 'nextKey', 'nextManyKeys', 'currentKey', 'advanceKey'];
+const KEYS = ['a', 'a', '5', '\u00e9\u{1f600}', '\ufeffa', 'k'.repeat(512), 'k'.repeat(513), ''];
+const UIDS = ['5', '5', '1500', '2500', '4000'];
+const IDS = ['x', 'y', 'z', 'i'.repeat(128), 'i'.repeat(129), ''];
+const NUMBERS = ['0', '0', '0', '1', '101', '9223372036854775808'];
+const WORDS = {
+  key: KEYS,
+  keys: KEYS,
+  uid: UIDS,
+  id: IDS,
+  floor: NUMBERS,
+  floors: NUMBERS,
+  after: NUMBERS,
+  to: NUMBERS.slice(3),
+  count: [1, 0, 150],
+  waitMs: [0, 50, 4294967295],
+  generation: ['1000'],
+  value: ['1'],
+};
+/** The deadline of each call. All of an input takes far less than the write timeout, so nothing expires. */
+const CALL_MS = 100;
+
+export const counterRequests: Target = {
+  name: 'counter-requests',
+  about: 'keys, reservations and watches at an AllocSvr, in unary calls and on streams (alloc/api, alloc/readers)',
+  shape: { parts: 'frames', payload: 'proto' },
+  generate: (random) => packFrames(Array.from({ length: 1 + random.below(10) }, () => randomRequest(random))),
+  async feed(input) {
+    const stage = new ExchangeFixture();
+    const { clock, service } = stage;
+    // With two slots, most keys share a counter.
+    stage.store.enableKeys(makeKeySlots(2, new Uint8Array(16)));
+    await stage.start(0, 1, 4);
+    const bugs = noBugs();
+    const caller = new Caller(stage, service.services(new Handlers({ clock, onBug: bugs.onBug })));
+    for (const { kind, payload } of unpackFrames(input)) await caller.send(METHODS[kind % METHODS.length]!, Buffer.from(payload));
+    await clock.elapse(3 * CALL_MS);
+    const outcomes = caller.finish();
+    for (const bug of [...stage.bugs, ...stage.fatal]) bugs.onBug(bug);
+    bugs.check();
+    mustHold(service.underWay['watches'] === 0, 'no watch outlives its stream or call');
+    stage.node.stop();
+    return outcomes;
+  },
+};
+
+function randomRequest(random: SeededRandom): Frame {
+  const kind = random.below(METHODS.length);
+  const method = METHODS[kind]!;
+  if (method !== 'exchange') return { kind, payload: randomMessage(requestTypeOf('SeqService', method), random, WORDS) };
+  const kinds = Array.from({ length: 1 + random.below(6) }, () => random.below(4));
+  const keys = columnOf(kinds.map(() => random.pick(KEYS)));
+  const ids = columnOf(kinds.map((each) => (each === OP_KIND.reserve || each === OP_KIND.settle ? random.pick(IDS) : '')));
+  const counters = random.chance(0.5) ? { keys: keys.bytes, keyEnds: keys.ends } : { uids: kinds.map(() => random.pick(UIDS)) };
+  const counts = kinds.map((each) => (each <= OP_KIND.reserve ? 1 : 0));
+  return {
+    kind,
+    payload: encodeReference(typeOf('OpsFrame'), { ...counters, kinds, counts, reservationIds: ids.bytes, reservationIdEnds: ids.ends }),
+  };
+}
+
+function columnOf(texts: readonly string[]): { readonly bytes: Buffer; readonly ends: number[] } {
+  let end = 0;
+  return { bytes: Buffer.from(texts.join('')), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
+}
+
+/** A uid or a key. */
+type Name = bigint | string | undefined;
+
+/** Numbers that were handed out. Plain numbers have no id. */
+interface Grant {
+  readonly name: Name;
+  readonly first: bigint;
+  readonly last: bigint;
+  readonly id?: string | undefined;
+}
+
+/** Sends requests, and checks each answer against the earlier ones. */
+class Caller {
+  readonly #stage: ExchangeFixture;
+  readonly #services: readonly Service[];
+  readonly #calls: Call[] = [];
+  readonly #streams: FakeStream[] = [];
+  readonly #outcomes: Outcome[] = [];
+  readonly #grants: Grant[] = [];
+  /** The ids that any request has tried to settle. */
+  readonly #settledIds = new Set<string>();
+
+  constructor(stage: ExchangeFixture, services: readonly Service[]) {
+    this.#stage = stage;
+    this.#services = services;
+  }
+
+  async send(method: string, bytes: Buffer): Promise<void> {
+    if (method === 'exchange') this.#exchange(bytes);
+    else if (method === 'watch') this.#watch(bytes);
+    else await this.#unary(method, bytes);
+    await this.#stage.clock.elapse(0);
+  }
+
+  finish(): Outcome[] {
+    for (const stream of this.#streams) stream.cancel();
+    for (const { answered } of this.#calls) mustHold(answered !== 'pending', 'a call is answered by its deadline');
+    return [...this.#outcomes, ...this.#calls.map(({ outcome }) => outcome)];
+  }
+
+  async #unary(method: string, bytes: Buffer): Promise<void> {
+    const call = new Call(this.#services, { service: 'SeqService', method }, { bytes, deadline: new Date(this.#stage.clock.wallMs() + CALL_MS) });
+    this.#calls.push(call);
+    const { counter, id = '', key } = (call.request ?? {}) as Partial<wire.ReserveRequest & wire.NextKeyRequest>;
+    if (method === 'settle') this.#settledIds.add(id);
+    await settled();
+    if (call.answered === 'pending' || 'refused' in call.answered) return;
+    const name = counter?.value ?? key;
+    if (typeof name === 'string') mustHold(bytes.includes(name), 'a key is counted as it was sent, never repaired');
+    const { seq, first, last, exact, stable, latest } = call.answered.answer as wire.NextResponse & wire.CurrentResponse & wire.StableResponse;
+    if (method === 'nextKey') this.#granted({ name, first, last });
+    if (method === 'reserve') this.#granted({ name, first: seq, last: seq, id });
+    if (method === 'stable') this.#checkStable(name, { stable, latest });
+    if (method === 'currentKey') mustHold(!exact, 'the current number of a key is an upper bound');
+  }
+
+  #exchange(bytes: Buffer): void {
+    const stream = new FakeStream();
+    stream.on('data', (frame: OpsFrame | Error) => {
+      if (frame instanceof Error) return;
+      for (let at = 0; at < frame.opCount; at++)
+        if (frame.kinds?.low(at) === OP_KIND.settle) this.#settledIds.add(String(frame.reservationIds?.at(at)));
+      stream.onWritten = (reply) => this.#onReply(frame, reply);
+    });
+    this.#streams.push(this.#stage.open(stream));
+    stream.receive(bytes);
+  }
+
+  #onReply(frame: OpsFrame, { opCount, places, seqs, errors, details }: OpsReply): void {
+    for (let at = 0; at < opCount; at++) {
+      const place = places?.low(at) ?? at;
+      const error = errors.find((each) => each.place === place)?.error;
+      const kind = details?.kinds.low(at) ?? RESULT_KIND.plain;
+      this.#outcomes.push(error === undefined ? `ok ${Object.keys(RESULT_KIND)[kind]}` : `${error.code} ${error.message}`);
+      if (error !== undefined) continue;
+      const key = frame.keys?.at(place);
+      mustHold(key === undefined || (isUtf8(key) && key.length >= 1 && key.length <= 512), 'only a valid key is served');
+      const [name, seq, count] = [key?.toString() ?? frame.uids.big(place), seqs.big(at), frame.counts?.low(place) ?? 1];
+      const id = kind === RESULT_KIND.reserved ? String(frame.reservationIds?.at(place)) : undefined;
+      if (kind === RESULT_KIND.stable) this.#checkStable(name, { stable: details?.stables.big(at), latest: seq });
+      else if (count > 0) this.#granted({ name, first: seq, last: seq + BigInt(count - 1), id });
+    }
+  }
+
+  #watch(bytes: Buffer): void {
+    const { definition, handle } = methodOf(this.#services, { service: 'SeqService', method: 'watch' });
+    const request = definition.requestDeserialize(bytes) as wire.WatchCountersRequest;
+    const write = ({ events }: wire.WatchCountersResponse): boolean => {
+      for (const event of events) {
+        const watched = request.add.findLast(({ watchId }) => watchId === event.watchId);
+        mustHold(watched !== undefined, 'an event belongs to a watch');
+        if (event.error === undefined) this.#checkStable(watched.counter?.value, event);
+        this.#outcomes.push(event.error === undefined ? 'ok event' : `watch ${event.error.message}`);
+      }
+      return true;
+    };
+    const stream = Object.assign(new FakeStream(), { write });
+    this.#streams.push(stream);
+    handle(stream);
+    stream.emit('data', request);
+  }
+
+  #granted(grant: Grant): void {
+    const overlapping = this.#grants.filter(({ name, first, last }) => name === grant.name && first <= grant.last && grant.first <= last);
+    mustHold(
+      overlapping.every(({ id }) => id !== undefined && id === grant.id),
+      'only a repeated reservation gets a number twice',
+    );
+    this.#grants.push(grant);
+  }
+
+  #checkStable(name: Name, { stable = 0n, latest }: { readonly stable?: bigint | undefined; readonly latest: bigint }): void {
+    mustHold(stable <= latest, 'stable <= latest');
+    const open = this.#grants.filter((grant) => grant.name === name && (grant.id === undefined || !this.#settledIds.has(grant.id)));
+    mustHold(
+      open.every(({ first }) => stable < first),
+      'the stable number is below every number whose record may still appear',
+    );
+  }
+}
