@@ -127,10 +127,12 @@ export function parseConnection(flags: ConnectionFlags, timeoutDefault: string =
 }
 
 /** Identifies a counter, in the form in which JSON output names it. */
-export type CounterName = { readonly uid: bigint; readonly key?: undefined } | { readonly key: string; readonly uid?: undefined };
+export type CounterName<Id extends bigint = bigint> =
+  | { readonly uid: Id; readonly key?: undefined }
+  | { readonly key: string; readonly uid?: undefined };
 
 export interface CounterArgs extends ConnectionArgs {
-  readonly counter: CounterName;
+  readonly counter: CounterName<Uid>;
 }
 
 /**

@@ -152,10 +152,10 @@ export class HistoryParser {
   }
 }
 
-export function parseHistory(text: string, file: string): RecordedHistory & { readonly operations: readonly Operation[] } {
+export function parseHistory(text: string, file: string): RecordedHistory {
   const parser = new HistoryParser(file);
   for (const line of text.split('\n')) parser.add(line);
-  return parser.finish() as ReturnType<typeof parseHistory>;
+  return parser.finish();
 }
 
 type Fields = Readonly<Record<string, unknown>>;

@@ -9,7 +9,8 @@ export type Shape = string | readonly [Shape] | { readonly [key: string]: Shape 
 const COUNTER = { uid: 'uint64?', key: 'text?' };
 const VERSION = { generation: 'uint64', value: 'uint64' };
 const GEOMETRY = { firstUid: 'uint64', lastUid: 'uint64', uidsPerSection: 'number' };
-const RUN = { firstSection: 'number', lastSection: 'number', firstUid: 'uint64', lastUid: 'uint64' };
+const KEY_RUN = { firstSection: 'number', lastSection: 'number' };
+const RUN = { ...KEY_RUN, firstUid: 'uint64', lastUid: 'uint64' };
 const LEASE = { leaseMs: 'number', driftPpm: 'number', marginMs: 'number' };
 const COMMITTED_LEASE = { ...LEASE, waitMs: 'number' };
 const POLICY = { placement: 'text', standbys: ['text'], isPaused: 'boolean', movesInFlightMax: 'number', silentShareMaxPercent: 'number' } as const;
@@ -94,7 +95,17 @@ const ALLOC = {
   address: 'text',
   incarnation: 'text',
 };
-const SECTION = { ...RUN, alloc: 'text', epoch: 'uint64', base: 'uint64', maxSeq: 'uint64', headroom: 'uint64', next: 'text', isPinned: 'boolean' };
+const KEY_SECTION = {
+  ...KEY_RUN,
+  alloc: 'text',
+  epoch: 'uint64',
+  base: 'uint64',
+  maxSeq: 'uint64',
+  headroom: 'uint64',
+  next: 'text',
+  isPinned: 'boolean',
+};
+const SECTION = { ...RUN, ...KEY_SECTION };
 const MOVE = { firstSection: 'number', lastSection: 'number', sectionCount: 'number', from: 'text', to: 'text', reason: 'text' };
 const ALARM = { node: 'text', alarm: 'text', since: 'time', last: 'time', what: 'text' };
 const LEADER = { name: 'text', id: 'number', term: 'uint64', address: 'text' };
@@ -142,7 +153,17 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   Sequence: { ...COUNTER, seq: 'uint64', first: 'uint64?', last: 'uint64?' },
   StableSequence: { ...COUNTER, stable: 'uint64', latest: 'uint64', latestStableInMs: 'number' },
   CurrentSequence: { ...COUNTER, seq: 'uint64', exact: 'boolean', time: 'time?' },
-  ClusterStatus: { clusterId: 'text', health: 'text', problems: ['text'], alarmCount: 'number', routingVersion: VERSION, nodes: [NODE] },
+  ClusterStatus: {
+    clusterId: 'text',
+    health: 'text',
+    problems: ['text'],
+    alarmCount: 'number',
+    routingVersion: VERSION,
+    nodes: [NODE],
+    unassignedCount: 'number?',
+    'pause?': { reason: 'text', since: 'time?' },
+    'next?': { command: 'text', why: 'text' },
+  },
   ClusterVersion: { version: 'text', isSkewed: 'boolean', nodes: [{ name: 'text', role: 'text', version: 'text' }], silent: ['text'] },
   ClusterLevel: {
     level: 'number',
@@ -173,6 +194,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     stores: [{ id: 'number', name: 'text', address: 'text' }],
     allocs: [{ id: 'text', address: 'text', zone: 'text' }],
     routes: [{ ...RUN, alloc: 'text', address: 'text', epoch: 'uint64' }],
+    'keyRoutes?': [{ ...KEY_RUN, alloc: 'text', address: 'text', epoch: 'uint64' }],
   },
   RouteHistory: { steps: [{ version: VERSION, time: 'time', sections: 'number', reason: 'text' }] },
   RouteDiff: {
@@ -191,6 +213,28 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     'leader?': { section: SECTION, 'owner?': ALLOC, heldBackBy: 'text' },
     leaderError: 'text',
   },
+  KeyRouteExplanation: {
+    key: 'text',
+    keySlot: 'number',
+    section: 'number',
+    slot: 'number',
+    alloc: 'text',
+    address: 'text',
+    epoch: 'uint64',
+    routingVersion: VERSION,
+    'leader?': { section: KEY_SECTION, 'owner?': ALLOC, heldBackBy: 'text' },
+    leaderError: 'text',
+  },
+  KeySlots: {
+    state: 'text',
+    set: 'text',
+    slotCount: 'number',
+    slotsPerSection: 'number',
+    sectionCount: 'number',
+    maxSeq: 'uint64',
+    owners: [{ alloc: 'text', sections: 'number' }],
+  },
+  MemberConfig: { clusterId: 'text', name: 'text', file: 'text' },
   MemberList: { clusterId: 'text', leader: 'text', term: 'uint64', appliedIndex: 'uint64', members: [MEMBER] },
   MemberAdded: { member: MEMBER },
   MemberPromoted: { member: MEMBER },
@@ -199,8 +243,8 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   MemberRemoved: { member: { name: 'text', id: 'number', nodeUuid: 'text' } },
   Leader: LEADER,
   LeaderTransferred: LEADER,
-  Section: { section: SECTION },
-  SectionList: { version: VERSION, geometry: GEOMETRY, sections: [SECTION] },
+  Section: { section: { ...SECTION, firstUid: 'uint64?', lastUid: 'uint64?' } },
+  SectionList: { version: VERSION, geometry: GEOMETRY, sections: [SECTION], 'keySections?': [KEY_SECTION] },
   SectionsPinned: { firstSection: 'number', lastSection: 'number', isPinned: 'boolean', changedCount: 'number' },
   SectionMoves: { state: 'text', moves: [MOVE] },
   AllocList: { allocs: [ALLOC] },
@@ -221,7 +265,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     records: [{ number: 'uint64', time: 'time', term: 'uint64', kind: 'text', sections: 'number', version: VERSION, reason: 'text' }],
   },
   Policy: { policy: POLICY },
-  Lease: { lease: COMMITTED_LEASE },
+  Lease: { lease: COMMITTED_LEASE, writeTimeoutMs: 'number' },
   SetMap: SET_MAP,
   SetMapPlanned: { ...SET_MAP, copies: [{ name: 'text', state: 'text', error: 'text' }] },
   SetAdded: { ...SET_MAP, copies: [{ name: 'text', state: 'text', error: 'text' }] },

@@ -26,6 +26,7 @@ const WALKED = [
   'arbiter',
   'policy',
   'lease',
+  'keys',
   'set',
   'snapshot',
   'store',
@@ -93,6 +94,7 @@ const STEPS: readonly Step[] = [
   { line: 'route diff 9 1', codes: [2], says: 'must be the older one' },
   { line: 'route explain 42', kind: 'RouteExplanation' },
   { line: 'route explain 99999999999', codes: [2], says: 'uid must be in' },
+  { line: 'route explain --key inbox/ada', kind: 'KeyRouteExplanation' },
   { line: 'member list', kind: 'MemberList' },
   { line: 'member add store-4 127.0.0.1:1', codes: [3], says: 'store-4 does not answer' },
   { line: 'member promote store-2 --dry-run', kind: 'DryRun' },
@@ -103,6 +105,8 @@ const STEPS: readonly Step[] = [
   { line: 'member replace store-3 --dry-run', codes: [2], says: 'needs no new data' },
   { line: 'member replace store-3', codes: [2], says: 'needs no new data' },
   { line: 'member update store-3 --address 127.0.0.1:9 --dry-run', kind: 'DryRun' },
+  { line: 'member config store-4 127.0.0.1:7171 --out FOLDER/store-4.yaml', kind: 'MemberConfig' },
+  { line: 'member config store-4 127.0.0.1:7171 --out FOLDER/store-4.yaml', codes: [5], says: 'nothing was written' },
   { line: 'leader show', kind: 'Leader' },
   { line: 'leader transfer --dry-run', kind: 'DryRun' },
   { line: 'leader transfer store-9', codes: [2], says: 'store-9' },
@@ -110,13 +114,14 @@ const STEPS: readonly Step[] = [
   { line: 'leader step-down', kind: 'LeaderTransferred' },
   { line: 'section list', kind: 'SectionList' },
   { line: 'section show 7', kind: 'Section' },
+  { line: 'section show 42950', kind: 'Section' },
   { line: 'section show 9999999', codes: [2], says: 'is not one of this set' },
   { line: 'section move 42949 --to OTHER --plan', kind: 'SectionMoves' },
   { line: 'section move 42949 --to OTHER', codes: [5], says: 'give --yes to proceed' },
   { line: 'section move 42949 --to OTHER --yes', kind: 'SectionMoves' },
   { line: 'section pin 42949 --dry-run', kind: 'DryRun' },
   { line: 'section pin 42949', kind: 'SectionsPinned' },
-  { line: 'section pin 42949..42950', codes: [2], says: 'no sections 42949+2' },
+  { line: 'section pin 43205..43206', codes: [2], says: 'no sections 43205+2' },
   { line: 'section unpin 42949 --reason done', kind: 'SectionsPinned' },
   { line: 'section rebalance --dry-run', kind: 'SectionMoves' },
   { line: 'section rebalance --yes', kind: 'SectionMoves' },
@@ -140,6 +145,10 @@ const STEPS: readonly Step[] = [
   { line: 'lease set --lease 4s --dry-run', kind: 'Lease' },
   { line: 'lease set --lease 4s', codes: [5], says: 'how long a failover takes' },
   { line: 'lease set --lease 1ms', codes: [2], says: 'lease' },
+  { line: 'lease set --write-timeout 30s --yes', kind: 'Lease' },
+  { line: 'lease set --write-timeout 20s --yes', codes: [2], says: 'raised' },
+  { line: 'keys show', kind: 'KeySlots' },
+  { line: 'keys enable --yes', kind: 'KeySlots' },
   { line: 'set list', kind: 'SetMap', says: 'there is no set map yet' },
   { line: 'set add west --seeds 127.0.0.1:1', codes: [3], says: '127.0.0.1:1' },
   { line: 'snapshot save FOLDER/t.snap', kind: 'SnapshotSaved' },
@@ -318,7 +327,7 @@ describe('the transcript of the whole command tree', function () {
   });
 
   it('names the node and the request with an error, and the audit trail of that node has the same name', async () => {
-    const { talk } = await run('section pin 42949..42950', ...at(''));
+    const { talk } = await run('section pin 43205..43206', ...at(''));
     const [, endpoint, request = ''] = /\nasked (127\.0\.0\.1:\d+), request ([0-9a-f]{12})\n/.exec(talk) ?? [];
     expect(endpoint, talk).to.be.a('string');
     const logs = readdirSync(join(cluster.folder, 'logs')).map((file) => readFileSync(join(cluster.folder, 'logs', file), 'utf8'));

@@ -110,7 +110,7 @@ class Client {
     const call = CALLS[kind] ?? 'getRoute';
     switch (call) {
       case 'next': {
-        const { first, last } = await attempts.next(ADDRESS, { uid: UID, count: COUNT }, SCOPE);
+        const { first, last } = await attempts.next(ADDRESS, { target: UID, count: COUNT }, SCOPE);
         mustHold(last - first === BigInt(COUNT - 1), 'as many numbers as were asked for');
         return this.#handedOut(first, last);
       }
@@ -120,13 +120,13 @@ class Client {
         return;
       }
       case 'current': {
-        const { seq, exact } = await attempts.current(ADDRESS, { uid: UID }, SCOPE);
+        const { seq, exact } = await attempts.current(ADDRESS, { target: UID }, SCOPE);
         mustHold(seq >= this.#last && seq <= SEQ_MAX, 'a counter is never below a number that was seen');
         if (exact) this.#last = seq;
         return;
       }
       case 'advance': {
-        const seq = await attempts.advance(ADDRESS, { uid: UID, to: 6n }, SCOPE);
+        const seq = await attempts.advance(ADDRESS, { target: UID, to: 6n }, SCOPE);
         mustHold(seq >= 6n, 'a counter that was lifted stands there');
         this.#last = seq > this.#last ? seq : this.#last;
         return;

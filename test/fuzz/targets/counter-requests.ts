@@ -43,8 +43,8 @@ export const counterRequests: Target = {
     const stage = new ExchangeFixture();
     const { clock, service } = stage;
     // With two slots, most keys share a counter.
-    stage.store.enableKeys(makeKeySlots(2, new Uint8Array(16)));
-    await stage.start(0, 1, 4);
+    const keySections = stage.store.addKeySlots(makeKeySlots(2, new Uint8Array(16)));
+    await stage.start(0, 1, ...keySections);
     const bugs = noBugs();
     const caller = new Caller(stage, service.services(new Handlers({ clock, onBug: bugs.onBug })));
     for (const { kind, payload } of unpackFrames(input)) await caller.send(METHODS[kind % METHODS.length]!, Buffer.from(payload));
@@ -73,9 +73,9 @@ function randomRequest(random: SeededRandom): Frame {
   };
 }
 
-function columnOf(texts: readonly string[]): { readonly bytes: Buffer; readonly ends: number[] } {
+function columnOf(texts: readonly string[]): { readonly bytes: string; readonly ends: number[] } {
   let end = 0;
-  return { bytes: Buffer.from(texts.join('')), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
+  return { bytes: Buffer.from(texts.join('')).toString('base64'), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
 }
 
 /** A uid or a key. */
