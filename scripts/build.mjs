@@ -64,9 +64,11 @@ export function isProgramBuilt() {
 }
 
 function sourcesHash() {
-  const sources = readdirSync(join(root, 'src'), { recursive: true }).map((name) => join('src', name));
+  const sources = ['src', 'docs/runbooks'].flatMap((folder) =>
+    readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
+  );
   const hash = createHash('sha256');
-  for (const name of [...sources, 'tsconfig.json', 'package-lock.json', 'docs/runbooks.md']) {
+  for (const name of [...sources, 'tsconfig.json', 'package-lock.json']) {
     const stat = statSync(join(root, name), { throwIfNoEntry: false });
     hash.update(`${name} ${stat?.size} ${stat?.mtimeMs}\n`);
   }

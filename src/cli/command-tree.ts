@@ -44,6 +44,11 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     withIds: ['status', 'version'],
     seeAlso: ['endpoint status', 'member list', 'alloc list', 'arbiter status'],
   },
+  top: {
+    summary: 'Show a live overview of the cluster',
+    load: async () => (await import('./commands/top.js')).topCommand,
+    seeAlso: ['cluster status', 'arbiter history', 'alarm list'],
+  },
   endpoint: {
     summary: 'Check individual nodes',
     load: async () => (await import('./commands/endpoint.js')).endpointCommand,

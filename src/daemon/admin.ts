@@ -1,18 +1,25 @@
 import type { AllocServer } from '../alloc/server.js';
+import type { Clock } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { NodeConfig } from '../config/config.js';
 import { type ConfigKey, keysOf } from '../config/keys.js';
 import { isSecret, REDACTED } from '../config/reference.js';
 import { CONFIG_SCHEMAS } from '../config/schema.js';
-import { routeRowsOf, type RoutingTable } from '../model/routing.js';
+import { ConsoleHandler } from '../console/handler.js';
+import { adminAddressOf, DECISIONS_MAX, Monitor, type Sample } from '../console/overview.js';
+import { isDialable, splitAddress } from '../model/address.js';
+import { routeRowsOf, type RoutingTable, splitRanges } from '../model/routing.js';
 import type { RaftCore } from '../raft/core.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
+import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
 import { AdminServer, type Check } from '../telemetry/admin-server.js';
+import { fetchStatuses, type NodeAnswer } from '../telemetry/cluster-health.js';
 import { type DebugOptions, Profiler, type Slice } from '../telemetry/debug-handler.js';
 import { eventLogger } from '../telemetry/log.js';
 import type { Metrics } from '../telemetry/metrics.js';
@@ -23,6 +30,18 @@ type Pages = DebugOptions['pages'];
 /** The content of a page while the node is starting or quarantined. */
 const NOT_SERVING = { isServing: false };
 
+/** How long a node may take to report its status to the console. */
+const STATUS_LIMIT_MS = 1_000;
+/** Limits the concurrent status calls, because hundreds of TLS handshakes at once would delay Raft's heartbeats. */
+const STATUS_CALLS_MAX = 32;
+/** The console's connections to other nodes are closed after this long without a viewer. */
+const IDLE_LIMIT_MS = 60_000;
+/** The port that an AllocSvr's console links to if it cannot ask a store for its admin port. */
+const USUAL_ADMIN_PORT = 7072;
+
+/** Fetches the status of the nodes at `addresses`, which must belong to the table's cluster. */
+type QueryNodes = (table: RoutingTable, addresses: readonly string[]) => Promise<NodeAnswer[]>;
+
 /** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {
   readonly metrics: Metrics;
@@ -32,6 +51,10 @@ export interface Telemetry<Event, Node> {
   readonly observe: Observer<Event>;
   /** The fields that an admin port adds to the node's status. */
   adminStatus(): Partial<GetStatusResponse>;
+  /** Records the bound `host:port` of the admin port. */
+  listening(address: string): void;
+  /** Collects what the console shows. Rejects with UNAVAILABLE until the node has a routing table. */
+  sample(query: QueryNodes): Promise<Sample>;
   /** Attaches the started node. Until then the node is not ready and its stats are 0. */
   watch(node: Node): void;
 }
@@ -44,8 +67,8 @@ export async function withAdmin(options: {
   /** `host:port` of the admin port. */
   readonly address: string;
   readonly config: NodeConfig;
-  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages'>;
-  readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'fail'>;
+  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages' | 'listening' | 'sample'>;
+  readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
   /** `undefined` if TLS is disabled. */
   readonly security?: ServerSecurity | undefined;
   /** The transport over which a store's console queries the other nodes. Defaults to plaintext gRPC. */
@@ -56,12 +79,18 @@ export async function withAdmin(options: {
   let isStopping = false;
   const checks = [...telemetry.checks, { name: 'not stopping', isPassed: () => !isStopping }];
   const debug: DebugOptions = {
-    pages: { ...telemetry.pages, config: () => configPage(config) },
+    pages: { ...telemetry.pages, config: () => configPage(config), logs: () => ({ lines: context.recentLog?.read() ?? [] }) },
     threshold: context.logThreshold,
     profiler: new Profiler(context),
     audit: eventLogger<AuditEvent>(context.log.component('audit')),
   };
-  const admin = await AdminServer.start({ address, metrics: telemetry.metrics, checks, debug, onBug: context.fail, security });
+  const nodes = nodeQueries(context.clock, options.wire);
+  // The role alloc may not read the status of other nodes.
+  const query: QueryNodes = config.role === 'alloc' && security !== undefined ? () => Promise.resolve([]) : nodes.query;
+  const monitor = new Monitor(context.clock, () => telemetry.sample(query));
+  const page = new ConsoleHandler({ overview: () => monitor.overview(), hostName: splitAddress(config.advertise ?? config.listen).host });
+  const admin = await AdminServer.start({ address, metrics: telemetry.metrics, checks, debug, console: page, onBug: context.fail, security });
+  telemetry.listening(admin.address);
   context.log.write('info', 'adminListening', { address: admin.address });
   try {
     const running = await start();
@@ -71,12 +100,70 @@ export async function withAdmin(options: {
         isStopping = true;
         await running.stop();
         await admin.close();
+        nodes.close();
       },
     };
   } catch (error) {
     await admin.close();
+    nodes.close();
     throw error;
   }
+}
+
+function nodeQueries(clock: Clock, wire: Transport | undefined): { readonly query: QueryNodes; close(): void } {
+  const pool = new ChannelPool({ clock, wire });
+  let cancelIdleTimer = (): void => undefined;
+  return {
+    query: async ({ clusterId }, addresses) => {
+      cancelIdleTimer();
+      cancelIdleTimer = clock.after(IDLE_LIMIT_MS, () => pool.keepOnly(new Set()));
+      const wanted = new Set(addresses.filter(isDialable));
+      pool.setCluster(clusterId);
+      pool.keepOnly(wanted);
+      const queue = wanted.values();
+      const answers: NodeAnswer[] = [];
+      const work = async (): Promise<void> => {
+        for (const address of queue) answers.push(...(await fetchStatuses([address], { pool, clock, timeoutMs: STATUS_LIMIT_MS })));
+      };
+      await Promise.all(Array.from({ length: STATUS_CALLS_MAX }, work));
+      return answers.sort((one, other) => one.address.localeCompare(other.address));
+    },
+    close: () => {
+      cancelIdleTimer();
+      pool.close();
+    },
+  };
+}
+
+/** Samples the cluster for a store's console. Routes and decisions come from its own replica, so no leader is needed. */
+export async function storeSample(server: Pick<StoreServer, 'node'> | undefined, query: QueryNodes): Promise<Sample> {
+  const table = server?.node.state.table();
+  if (server === undefined || table === undefined) throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
+  const { node } = server;
+  const addresses = [...table.stores, ...node.members.list(), ...node.state.allocs].map(({ address }) => address);
+  const answers = await query(table, addresses);
+  const decisions = node.state.audit
+    .slice(-DECISIONS_MAX)
+    .map(({ atMs, kind, reason, sectionCount }) => ({ atUnixMs: atMs, kind, reason, sectionCount }));
+  // Sections may have moved during the queries.
+  return { table: node.state.table() ?? table, answers, decisions };
+}
+
+/** Samples an AllocSvr for its own console. The stores are queried only for the addresses of their consoles. */
+export async function allocSample(server: Pick<AllocServer, 'node' | 'status'> | undefined, query: QueryNodes): Promise<Sample> {
+  const table = server?.node.table;
+  if (server === undefined || table === undefined)
+    throw new SeqError('UNAVAILABLE', 'this AllocSvr has not received a routing table from the stores yet');
+  const addresses = table.stores.map(({ address }) => address);
+  const stores = await query(table, addresses);
+  const storeLinks = table.stores.map(({ name, address }) => {
+    const answer = stores.find((store) => store.address === address);
+    return { name, address, adminAddress: answer === undefined ? `${splitAddress(address).host}:${USUAL_ADMIN_PORT}` : adminAddressOf(answer) };
+  });
+  const status = server.status();
+  const address = table.allocs.find(({ id }) => id === status.name)?.address ?? '';
+  // The page needs no link to itself.
+  return { table, answers: [{ address, status: { ...status, adminAddress: undefined }, error: '' }], decisions: [], storeLinks };
 }
 
 /** The debug pages of a StoreSvr. `server` returns `undefined` until the store serves. */
@@ -191,7 +278,7 @@ function routingPage(table: RoutingTable | undefined, { from, limit }: Slice): o
   if (table === undefined) return NOT_SERVING;
   const { version, geometry, allocs, stores } = table;
   const runs = routeRowsOf(table, { fromSection: from, limit });
-  return { version: versionToWire(version), geometry, allocs, stores, runCount: table.runs.length, runs };
+  return { version: versionToWire(version), geometry, allocs, stores, runCount: splitRanges(table).uids.length, runs };
 }
 
 function sliced<Item>(items: readonly Item[], { from, limit }: Slice): readonly Item[] {

@@ -21,7 +21,7 @@ export interface NodeSecurity {
   readonly callers: ServerSecurity | undefined;
   /**
    * Returns the seconds until each certificate expires. 'listen' and 'peerListen' are the node's own certificates;
-   * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts.
+   * 'listen_roots' and 'peerListen_roots' are the CAs that it trusts; 'caller:ROLE/NAME' is a recent caller's.
    */
   readonly certificatesLeft: () => Readonly<Record<string, number>>;
   /** Stops watching the certificate and token files. */
@@ -44,6 +44,7 @@ export function nodeSecurity(tls: TlsConfig | undefined, { clock, log: nodeLog }
   const peerTransport = peers === undefined ? transport : transportOf(peers);
   const certificatesLeft = (): Readonly<Record<string, number>> => ({
     ...secondsLeft('listen', callers.identity, clock),
+    ...callers.authenticator.certificatesLeft(clock.wallMs()),
     ...(peers === undefined ? {} : secondsLeft('peerListen', peers.identity, clock)),
   });
   return { transport, callers, peerTransport, certificatesLeft, close: () => closers.forEach((close) => close()) };

@@ -93,6 +93,11 @@ export class Supervisor {
     while (!isServing() && !this.#stopping.signal.aborted) await sleep(this.#options.clock, POLL_EVERY_MS, this.#stopping.signal);
   }
 
+  /** The latest process of every node that has been started. */
+  get children(): Child[] {
+    return [...this.#children.values()];
+  }
+
   /** The children that are serving, in the order of the specs. */
   serving(role: NodeSpec['role']): Child[] {
     return [...this.#children.values()].filter((child) => child.spec.role === role && child.isServing);
@@ -101,6 +106,8 @@ export class Supervisor {
   /** Lets the AllocSvrs release their sections while the stores still serve, then stops the stores. Never rejects. */
   async stop(): Promise<void> {
     this.#stopping.abort();
+    // A paused child can neither stop nor help the others to drain.
+    for (const child of this.#children.values()) child.resume();
     await this.#stopRole('alloc');
     await this.#stopRole('store');
   }
@@ -190,6 +197,7 @@ export class Child {
   readonly exited: Promise<string>;
   readonly #process: ChildProcess;
   #isReady = false;
+  #isPaused = false;
   #hasExited = false;
 
   /** Runs `program` with the current Node binary. Output goes to a new log file, and the previous file is kept. */
@@ -235,9 +243,15 @@ export class Child {
     return this.#process.pid ?? 0;
   }
 
-  /** The child has reported that it is ready and has not exited. */
+  /** The child has reported that it is ready, and has neither exited nor been paused. */
   get isServing(): boolean {
-    return this.#isReady && !this.#hasExited;
+    return this.state === 'running';
+  }
+
+  get state(): 'starting' | 'running' | 'paused' | 'down' {
+    if (this.#hasExited) return 'down';
+    if (this.#isPaused) return 'paused';
+    return this.#isReady ? 'running' : 'starting';
   }
 
   /** The child refused to run because the cluster removed it. A restart would fail in the same way. */
@@ -255,6 +269,17 @@ export class Child {
 
   kill(): void {
     if (!this.#hasExited) this.#process.kill('SIGKILL');
+  }
+
+  /** Freezes the process until resume(). Throws INVALID_ARGUMENT on Windows, which has no such signal. */
+  pause(): void {
+    if (process.platform === 'win32') throw new SeqError('INVALID_ARGUMENT', 'pausing a process needs SIGSTOP, which Windows lacks');
+    this.#isPaused = this.#process.kill('SIGSTOP');
+  }
+
+  resume(): void {
+    if (this.#isPaused) this.#process.kill('SIGCONT');
+    this.#isPaused = false;
   }
 
   /** The end of the child's log, for an error message. */

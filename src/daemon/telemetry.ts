@@ -2,8 +2,9 @@ import type { AllocEvent } from '../alloc/events.js';
 import type { AllocServer } from '../alloc/server.js';
 import type { Takeover } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
-import { type Observer, observeTypes } from '../base/observer.js';
+import { observeAll, type Observer, observeTypes } from '../base/observer.js';
 import type { GatewayEvent, HttpGateway } from '../gateway/server.js';
+import type { NodeVitals } from '../rpc/gen/seqsvr/v1/admin.js';
 import type { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
 import type { StoreServer } from '../store/server.js';
@@ -18,8 +19,17 @@ import {
 import { bit, Metrics } from '../telemetry/metrics.js';
 import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
 import { addDiskMetrics, addRaftMetrics, type RaftStats, StoreMetrics, type StoreReading } from '../telemetry/store-metrics.js';
-import { allocPages, storePages, type Telemetry } from './admin.js';
+import { allocPages, allocSample, storePages, storeSample, type Telemetry } from './admin.js';
 import type { NodeSecurity } from './security.js';
+
+const NO_VITALS: NodeVitals = {
+  certificateSecondsLeft: {},
+  lastBackupUnixMs: 0n,
+  replyCounts: [],
+  raiseCount: 0n,
+  reservationCount: 0,
+  stableLagMs: 0,
+};
 
 /** The parts of an AllocSvr that telemetry reads. */
 type WatchedAlloc = Pick<AllocServer, 'node' | 'exchangeStats' | 'serverStats' | 'status'>;
@@ -40,6 +50,8 @@ export function allocTelemetry(options: {
 }): AllocTelemetry {
   const { version, clock, certificatesLeft = () => ({}) } = options;
   let server: WatchedAlloc | undefined;
+  let adminAddress: string | undefined;
+  let raiseCount = 0n;
   const metrics = new Metrics({ version });
   const alloc = new AllocMetrics(metrics, () => (server === undefined ? undefined : readAlloc(server, clock)));
   addCertificateMetrics(metrics, certificatesLeft);
@@ -69,13 +81,32 @@ export function allocTelemetry(options: {
       { name: 'table known', isPassed: () => server?.node.table !== undefined },
       { name: 'serving', isPassed: () => server?.node.isServingAt(clock.now()) === true },
     ],
-    adminStatus: () => ({}),
+    adminStatus: () => ({ adminAddress, vitals: { ...allocVitals(server), raiseCount, certificateSecondsLeft: certificatesLeft() } }),
+    listening: (address) => {
+      adminAddress = address;
+    },
+    sample: (query) => allocSample(server, query),
     pages: allocPages(() => server),
-    observe: allocObserver(alloc),
+    observe: observeAll(allocObserver(alloc), ({ type }) => {
+      if (type === 'maxSeqRaised') raiseCount += 1n;
+    }),
     watch: (running) => {
       server = running;
     },
   };
+}
+
+function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
+  if (server === undefined) return NO_VITALS;
+  // Stable is left out, because it waits on purpose.
+  const unary = server.serverStats.methods.filter(
+    ({ service, type, method }) => service === 'seqsvr.v1.SeqService' && type === 'unary' && method !== 'Stable',
+  );
+  const replyCounts = Array.from(server.exchangeStats.replies.counts, (frameCount, bucket) =>
+    unary.reduce((sum, { durationCounts }) => sum + (durationCounts[bucket] ?? 0), frameCount),
+  );
+  const { openCount, lagMs } = server.node.stabilityStats;
+  return { ...NO_VITALS, replyCounts, reservationCount: openCount, stableLagMs: Math.ceil(lagMs) };
 }
 
 function allocObserver(alloc: AllocMetrics): Observer<AllocEvent> {
@@ -108,6 +139,7 @@ function readAlloc({ node, exchangeStats }: WatchedAlloc, clock: Clock): AllocRe
     sectionStats: () => node.sectionStats(),
     version: node.table?.version,
     routingUpdatesSent: node.routingUpdatesSent,
+    readers: node.stabilityStats,
     ...exchangeStats,
   };
 }
@@ -132,6 +164,8 @@ export function storeTelemetry(options: {
 }): StoreTelemetry {
   const { version, dataDir, certificatesLeft = () => ({}) } = options;
   let server: WatchedStore | undefined;
+  let adminAddress: string | undefined;
+  let lastBackupUnixMs = 0n;
   let quarantined: Pick<QuarantineServer, 'serverStats'> | undefined;
   const metrics = new Metrics({ version });
   const store = new StoreMetrics(metrics, () => (server === undefined ? undefined : readStore(server)));
@@ -150,9 +184,18 @@ export function storeTelemetry(options: {
       { name: 'leader known', isPassed: () => server?.node.raft.leaderId !== undefined },
       { name: 'cluster founded', isPassed: () => server?.node.state.cluster !== undefined },
     ],
-    adminStatus: () => ({}),
+    adminStatus: () => ({ adminAddress, vitals: { ...NO_VITALS, lastBackupUnixMs, certificateSecondsLeft: certificatesLeft() } }),
+    listening: (address) => {
+      adminAddress = address;
+    },
+    sample: (query) => storeSample(server, query),
     pages: storePages(() => server),
-    observe: storeObserver(store, () => server?.node.isLeading === true),
+    observe: observeAll(
+      storeObserver(store, () => server?.node.isLeading === true),
+      (event) => {
+        if (event.type === 'backupSent') lastBackupUnixMs = BigInt(Math.floor(event.takenAtMs));
+      },
+    ),
     watch: (running) => {
       server = running;
       quarantined = undefined;
@@ -197,8 +240,8 @@ function readRaftStats({ node: { work, members, identity } }: WatchedStore): Raf
   return { pendingCount, committedCount, failedCount, commits, applies, reads, peers: [...peers.values()] };
 }
 
-function readStore({ node }: WatchedStore): StoreReading {
-  const { raft, state, isLeading, transport, members, identity } = node;
+function readStore(server: WatchedStore): StoreReading {
+  const { raft, state, isLeading, transport, members, identity } = server.node;
   const isLeader = raft.role === 'leader';
   const all = members.list();
   const countOf = (allocState: string): number => state.allocs.filter((alloc) => alloc.state === allocState).length;
@@ -218,8 +261,13 @@ function readStore({ node }: WatchedStore): StoreReading {
     },
     allocs: { joined: countOf('joined'), draining: countOf('draining'), gone: countOf('gone') },
     isArbiter: isLeading,
+    isPaused: state.cluster?.policy.isPaused === true,
     // Use the routing table, which is cached until its version changes.
     unassignedCount: (state.table()?.runs ?? []).reduce((sum, { alloc, sectionCount }) => sum + (alloc === undefined ? sectionCount : 0), 0),
+    expiredCount: () => {
+      const { role } = server.status();
+      return role?.$case === 'store' ? (role.value.expiredCount ?? 0) : 0;
+    },
     version: state.version,
     peers: transport.counts,
   };

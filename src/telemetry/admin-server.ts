@@ -31,6 +31,14 @@ export interface Check {
   isPassed(): boolean;
 }
 
+/** Authenticates the sender of a request. Returns `undefined` for an anonymous one, or throws a SeqError. */
+export type Identify = () => Principal | undefined;
+
+/** Serves / and everything under /console. `identify` is `undefined` if TLS is disabled. */
+export interface ConsolePort {
+  answer(request: IncomingMessage, identify: Identify | undefined): Promise<AdminResponse>;
+}
+
 export interface AdminServerOptions {
   /** `host:port`; port 0 takes a free one. */
   readonly address: string;
@@ -39,26 +47,31 @@ export interface AdminServerOptions {
   readonly checks: readonly Check[];
   /** The /debug endpoints. They are restricted to admins or, without TLS, to callers on this machine. */
   readonly debug: DebugOptions;
+  readonly console?: ConsolePort;
   /** Called if rendering or a check throws, which is a bug. */
   readonly onBug: (error: unknown) => void;
   /**
-   * With TLS, everything but the probes requires credentials; health checkers have none. `undefined` if TLS is
+   * With TLS, everything but the probes and the console's static files requires credentials. `undefined` if TLS is
    * disabled, in which case callers are not authenticated.
    */
   readonly security?: ServerSecurity | undefined;
 }
 
-interface AdminResponse {
+type ListenerOptions = Pick<AdminServerOptions, 'address' | 'onBug' | 'security'>;
+type Dispatch = (request: IncomingMessage, response: ServerResponse) => Promise<AdminResponse>;
+
+export interface AdminResponse {
   readonly status: number;
   readonly body: string | Readable;
   readonly type?: string;
   /** The Allow header of a 405 response. */
   readonly allow?: string;
+  readonly headers?: Readonly<Record<string, string>>;
 }
 
 /**
  * The HTTP server for operators' tools. It serves /metrics, /livez (the event loop responds), /readyz (all checks pass;
- * ?verbose lists them) and the /debug endpoints of DebugHandler.
+ * ?verbose lists them), the console and the /debug endpoints of DebugHandler.
  */
 export class AdminServer {
   /** The bound `host:port`, with the actual port if 0 was requested. */
@@ -71,15 +84,24 @@ export class AdminServer {
   }
 
   /** Binds and serves. Throws if the address is in use or does not belong to this machine (see cannotListen). */
-  static async start(options: AdminServerOptions): Promise<AdminServer> {
+  static start(options: AdminServerOptions): Promise<AdminServer> {
     const handler = new RequestHandler(options);
+    return AdminServer.#listen(options, (request, response) => handler.dispatch(request, response));
+  }
+
+  /** Serves only a console, without TLS. Throws like start(). */
+  static startConsole(options: Omit<ListenerOptions, 'security'> & { readonly console: ConsolePort }): Promise<AdminServer> {
+    return AdminServer.#listen(options, (request) => options.console.answer(request, undefined));
+  }
+
+  static async #listen(options: ListenerOptions, dispatch: Dispatch): Promise<AdminServer> {
     const limits = {
       requestTimeout: REQUEST_TIMEOUT_MS,
       headersTimeout: REQUEST_TIMEOUT_MS,
       connectionsCheckingInterval: TIMEOUT_CHECK_EVERY_MS,
       keepAliveTimeout: KEEP_ALIVE_MS,
     };
-    const onRequest = (request: IncomingMessage, response: ServerResponse): void => void handler.serve(request, response);
+    const onRequest = (request: IncomingMessage, response: ServerResponse): void => void respond(response, dispatch(request, response), options);
     const { security } = options;
     const server = security === undefined ? createServer(limits, onRequest) : secureServer(security, limits, onRequest);
     server.maxConnections = CONNECTIONS_MAX;
@@ -105,6 +127,24 @@ export class AdminServer {
   }
 }
 
+/** Never rejects. */
+async function respond(response: ServerResponse, answer: Promise<AdminResponse>, { onBug }: ListenerOptions): Promise<void> {
+  const { status, body, type, allow, headers } = await answer.catch((error: unknown): AdminResponse => {
+    onBug(error);
+    return { status: 500, body: 'this is a bug; see the log of the node\n' };
+  });
+  response.writeHead(status, {
+    'content-type': type ?? TEXT,
+    'cache-control': 'no-store',
+    'x-content-type-options': 'nosniff',
+    ...headers,
+    ...optional('allow', allow),
+    ...(hasBody(response.req) ? { connection: 'close' } : {}),
+  });
+  if (body instanceof Readable) pipe(body, response);
+  else response.end(body);
+}
+
 /** Dispatches the requests of the admin port. */
 class RequestHandler {
   readonly #options: AdminServerOptions;
@@ -116,29 +156,11 @@ class RequestHandler {
     this.#debug = new DebugHandler(options.debug);
   }
 
-  /** Never rejects. */
-  async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    let answer: AdminResponse;
-    try {
-      answer = await this.#dispatch(request, response);
-    } catch (error) {
-      this.#options.onBug(error);
-      answer = { status: 500, body: 'this is a bug; see the log of the node\n' };
-    }
-    const { status, body, type = TEXT, allow } = answer;
-    const headers = { 'content-type': type, 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
-    response.writeHead(status, {
-      ...headers,
-      ...optional('allow', allow),
-      ...(hasBody(request) ? { connection: 'close' } : {}),
-    });
-    if (body instanceof Readable) pipe(body, response);
-    else response.end(body);
-  }
-
-  async #dispatch(request: IncomingMessage, response: ServerResponse): Promise<AdminResponse> {
+  async dispatch(request: IncomingMessage, response: ServerResponse): Promise<AdminResponse> {
     const { path, query } = targetOf(request);
     if (path.startsWith('/debug/')) return { ...(await this.#serveDebug(request, response)), type: 'application/json' };
+    const { console: page, security } = this.#options;
+    if (page !== undefined && /^\/(console(\/.*)?)?$/.test(path)) return page.answer(request, security && (() => callerOf(security, request)));
     switch (path) {
       case '/metrics':
       case '/livez':
@@ -153,7 +175,10 @@ class RequestHandler {
           ? { status: 200, body: 'ok\n' }
           : { status: 200, body: await this.#metrics(), type: this.#options.metrics.contentType };
       default:
-        return { status: 404, body: 'not found; try /metrics, /livez, /readyz, /readyz?verbose, and for admins /debug/status and others\n' };
+        return {
+          status: 404,
+          body: 'not found; try /console/, /metrics, /livez, /readyz, /readyz?verbose, and for admins /debug/status and others\n',
+        };
     }
   }
 

@@ -105,6 +105,7 @@ export class DebugHandler {
         principal = identify();
         authorizeDebug(path, principal);
       }
+      refuseWebPages(request);
       const actions = this.#endpoints.get(path);
       if (actions === undefined)
         return { status: 404, body: toJson({ code: 'NOT_FOUND', message: `not found; try ${[...this.#endpoints.keys()].join(', ')}` }) };
@@ -150,6 +151,11 @@ function requireLocal(request: IncomingMessage): void {
   const host = (targetOf(request).host ?? '').replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1');
   if (host !== 'localhost' && isIP(host) === 0)
     throw new SeqError('PERMISSION_DENIED', `without TLS /debug must be requested by IP address or as localhost, got the host ${show(host)}`);
+}
+
+/** A browser that holds an admin's certificate for the console would present it for any site's request. */
+function refuseWebPages({ headers: { origin } }: IncomingMessage): void {
+  if (origin !== undefined) throw new SeqError('PERMISSION_DENIED', `/debug does not answer web pages, got the origin ${show(origin)}`);
 }
 
 function sliceOf(query: URLSearchParams): Slice {

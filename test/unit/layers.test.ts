@@ -24,7 +24,7 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
 /** The only places that know a package. A package that is not here is not to be used. */
 const PACKAGE_LIVES_IN: Readonly<Record<string, RegExp>> = {
   '@grpc/grpc-js': /^rpc\//,
-  '@bufbuild/protobuf': /^rpc\/gen\//,
+  '@bufbuild/protobuf': /^rpc\/(gen\/|codec\/seq-service)/,
   '@peculiar/x509': /^cli\/cert\/x509\.ts$/,
   'reflect-metadata': /^cli\/cert\/x509\.ts$/,
   '@opentelemetry/api': /^base\/tracing\.ts$/,
@@ -45,6 +45,7 @@ const PURE = [
   /^raft\/(?!driver\/(driver|writer|pending))/,
   /^arbiter\/(?!arbiter|leader-term|operator-requests|port)/,
   /^alloc\/counters\/(counters|page|preallocator)/,
+  /^alloc\/readers\//,
   /^store\/snapshot\/restart-state/,
 ];
 const IMPURE = /\bawait\b|\basync\b|\bsystemClock\b|\bsystemRandom\b|['"]node:(?!crypto)/;

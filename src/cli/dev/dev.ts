@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Clock, sleep, systemClock } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
-import { SeqError } from '../../base/errors.js';
+import { messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { requireDependencies } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -11,7 +11,9 @@ import { listenForShutdown } from '../../daemon/signals.js';
 import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
 import { ExitReporter } from '../../daemon/workers.js';
+import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { quietGrpc } from '../../rpc/server/server.js';
 import { StoreClient } from '../../store/client/client.js';
 import type { Inspection } from '../../telemetry/cluster-health.js';
@@ -24,6 +26,7 @@ import {
   checkStores,
   type ClusterRecord,
   configOf,
+  CONSOLE,
   DEFAULT_STORES,
   HTTP_PROXY,
   httpListenerOf,
@@ -34,6 +37,7 @@ import {
   portCandidatesOf,
 } from './layout.js';
 import { isAlive, PidFile, type ProcessIdentity } from './pid-file.js';
+import { openPlayground, type Playground } from './playground.js';
 import { anyFreePort, TcpProxy, isPortFree } from './proxy.js';
 
 export interface DevOptions {
@@ -57,7 +61,10 @@ const ANY_PORT_RETRIES_MAX = 20;
  * expiry of old leases and one assignment.
  */
 const SERVING_LIMIT_MS = 30_000;
-const SERVING_CHECK_EVERY_MS = 100;
+const SERVING_CHECK_EVERY_MS = 50;
+/** How often a cluster without key slots is checked for the cluster level that allows them, and the limit of a check. */
+const KEYS_CHECK_EVERY_MS = 1_000;
+const KEYS_CHECK_LIMIT_MS = 3_000;
 
 /**
  * `seqsvr dev` runs a whole cluster on loopback until Ctrl-C. It stops all nodes before it throws. The exit code is 1
@@ -125,12 +132,22 @@ async function runCluster(
   const portsOf = (listenerOf: (alloc: string) => string): number[] =>
     supervisor.serving('alloc').map(({ spec }) => ports[listenerOf(spec.name)] ?? 0);
   backends.ports = () => portsOf((alloc) => alloc);
-  const httpProxy = await TcpProxy.open({ port: ports[HTTP_PROXY] ?? 0, clock, targets: () => portsOf(httpListenerOf) });
+  const onBug = (error: unknown): void => output.talk(`error: the console failed, which is a bug: ${messageOf(error)}`);
+  const playground = await openPlayground({ port: ports[CONSOLE] ?? 0, endpoints: stores, geometry: record.geometry, supervisor, clock, onBug });
+  const httpProxy = await TcpProxy.open({ port: ports[HTTP_PROXY] ?? 0, clock, homePage: playground.url, targets: () => portsOf(httpListenerOf) });
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
   const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {
-    await superviseUntilShutdown({ supervisor, ports, clock, pidFile, data, output }, () =>
-      readyText({ supervisor, ports, grpcPort: proxy.port, httpPort: httpProxy.port, dataDir: options.data, restart: options.restart }),
+    await superviseUntilShutdown({ supervisor, playground, ports, clock, pidFile, data, output }, () =>
+      readyText({
+        supervisor,
+        ports,
+        grpcPort: proxy.port,
+        httpPort: httpProxy.port,
+        consoleUrl: playground.url,
+        dataDir: options.data,
+        restart: options.restart,
+      }),
     );
     if (pidFile.isOwned) return EXIT.ok;
     output.talk(`error: ${options.data} was deleted while the cluster ran on it, and its data is lost; start again to create a new cluster`);
@@ -144,6 +161,7 @@ async function runCluster(
 
 interface DevCluster {
   readonly supervisor: Supervisor;
+  readonly playground: Playground;
   readonly ports: Readonly<Record<string, number>>;
   readonly clock: Clock;
   readonly pidFile: PidFile;
@@ -152,7 +170,10 @@ interface DevCluster {
 }
 
 /** Starts the nodes, waits for a shutdown request, and stops them. A startup error is rethrown after they stop. */
-async function superviseUntilShutdown({ supervisor, ports, clock, pidFile, data, output }: DevCluster, banner: () => string): Promise<void> {
+async function superviseUntilShutdown(
+  { supervisor, playground, ports, clock, pidFile, data, output }: DevCluster,
+  banner: () => string,
+): Promise<void> {
   const startupAbort = new AbortController();
   const forceExit = (): never => {
     supervisor.killAll();
@@ -164,8 +185,16 @@ async function superviseUntilShutdown({ supervisor, ports, clock, pidFile, data,
     await supervisor.start('store');
     await supervisor.start('alloc');
     const allocs = supervisor.serving('alloc').map(({ spec }) => ({ name: spec.name, address: `127.0.0.1:${ports[spec.name]}` }));
-    await waitUntilServing(allocs, clock, startupAbort.signal);
+    const { signal } = startupAbort;
+    const keys = { endpoints: allocs.map(({ address }) => address), clock, signal, output };
+    const { table } = await waitUntilServing(allocs, clock, signal);
+    let isSettled = table.keySlots !== undefined || (await tryEnableKeys(keys));
+    if (isSettled && table.keySlots === undefined) await waitUntilServing(allocs, clock, signal);
     output.out(banner());
+    while (!isSettled) {
+      await sleep(clock, KEYS_CHECK_EVERY_MS, signal);
+      isSettled = signal.aborted || (await tryEnableKeys(keys));
+    }
     return signals.requested;
   };
   try {
@@ -174,7 +203,7 @@ async function superviseUntilShutdown({ supervisor, ports, clock, pidFile, data,
     output.out(`stopping (${reason}): draining the AllocSvrs, then stopping the stores; press Ctrl-C again to force\n`);
   } finally {
     startupAbort.abort();
-    await supervisor.stop();
+    await Promise.all([playground.close(), supervisor.stop()]);
     signals.dispose();
   }
 }
@@ -245,7 +274,7 @@ interface NamedAddress {
 }
 
 /** Waits until these AllocSvrs together serve every section. Throws UNAVAILABLE on timeout, ABORTED on abort. */
-async function waitUntilServing(allocs: readonly NamedAddress[], clock: Clock, signal: AbortSignal): Promise<void> {
+async function waitUntilServing(allocs: readonly NamedAddress[], clock: Clock, signal: AbortSignal): Promise<Inspection> {
   const pool = new ChannelPool({ clock });
   const endMs = clock.nowMs() + SERVING_LIMIT_MS;
   try {
@@ -253,7 +282,7 @@ async function waitUntilServing(allocs: readonly NamedAddress[], clock: Clock, s
     for (;;) {
       const inspection = await inspectCluster(endpoints, { pool, clock, signal, timeoutMs: Math.max(1, endMs - clock.nowMs()) });
       const missing = whyNotServing(inspection, allocs);
-      if (missing === undefined) return;
+      if (missing === undefined) return inspection;
       if (clock.nowMs() >= endMs) throw new SeqError('UNAVAILABLE', `the cluster is not serving after ${SERVING_LIMIT_MS / 1000}s: ${missing}`);
       await sleep(clock, SERVING_CHECK_EVERY_MS, signal);
     }
@@ -280,6 +309,35 @@ export function whyNotServing({ table, answers }: Inspection, allocs: readonly N
   return undefined;
 }
 
+/**
+ * Gives key slots to a cluster that an older release created, if its cluster level allows them. Returns false if it
+ * should be tried again. It never passes a bump, so the stores refuse it after a restore, where an operator must decide.
+ */
+async function tryEnableKeys(
+  options: Pick<DevCluster, 'clock' | 'output'> & { readonly endpoints: readonly string[]; readonly signal: AbortSignal },
+): Promise<boolean> {
+  const { endpoints, clock, signal, output } = options;
+  const pool = new ChannelPool({ clock });
+  const limits = { timeoutMs: KEYS_CHECK_LIMIT_MS, signal };
+  try {
+    const { table, answers } = await inspectCluster(endpoints, { pool, clock, ...limits });
+    if (table.keySlots !== undefined) return true;
+    const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
+    const leader = stores.find(({ raftRole, level = 0 }) => raftRole === 'leader' && level >= KEYS_LEVEL);
+    if (leader === undefined) return false;
+    await pool.to(leader.address).call(Placement.enableKeys, { slotCount: 0, bump: 0n, reason: 'seqsvr dev: keys enable' }, limits);
+    output.out('keys are enabled, now that the cluster level allows them\n');
+    return true;
+  } catch (error) {
+    if (!SeqError.is(error)) throw error;
+    if (error.retryable || signal.aborted) return false;
+    output.talk(`keys were not enabled: ${error.message}`);
+    return true;
+  } finally {
+    pool.close();
+  }
+}
+
 /** Describes the exit or restart of a child process. */
 export function childEventText(event: ChildEvent): string {
   const child = `${event.child.spec.name} (pid ${event.child.pid})`;
@@ -289,12 +347,15 @@ export function childEventText(event: ChildEvent): string {
   return `${child} ${event.how}; ${next}`;
 }
 
+const JUMP_NOTE = '  # after kill -9 its numbers jump to the next window, by about 10,000: a gap, never a repeat';
+
 /** Returns the banner for a ready cluster: the nodes, their addresses, and commands to try. */
 function readyText(state: {
   readonly supervisor: Pick<Supervisor, 'serving'>;
   readonly ports: Readonly<Record<string, number>>;
   readonly grpcPort: number;
   readonly httpPort: number;
+  readonly consoleUrl: string;
   readonly dataDir: string;
   readonly restart: boolean;
 }): string {
@@ -315,12 +376,15 @@ function readyText(state: {
     table.trimEnd(),
     '',
     `ready: clients use 127.0.0.1:${state.grpcPort}, HTTP is at 127.0.0.1:${state.httpPort}   (supervisor: pid ${process.pid}, data and logs: ${state.dataDir})`,
+    `console: ${state.consoleUrl}`,
     '',
     'try, in another terminal:',
     `  ${seqctl} seq next 42`,
+    `  ${seqctl} seq next --key invoice-2026`,
     `  ${seqctl} cluster status`,
     `  curl -X POST http://127.0.0.1:${state.httpPort}/v1/uids/42:next`,
-    ...(victim === undefined ? [] : [`  kill -9 ${victim.pid}   # ${victim.spec.name}: ${after}`]),
+    ...(victim === undefined ? [] : [`  kill -9 ${victim.pid}   # ${victim.spec.name}: ${after}`, JUMP_NOTE]),
+    ...(state.grpcPort === DEFAULT_PORT ? [] : ['to leave out --endpoints:', `  export SEQSVR_ENDPOINTS=127.0.0.1:${state.grpcPort}`]),
     'Ctrl-C stops everything cleanly.',
   ];
   return `${lines.join('\n')}\n`;

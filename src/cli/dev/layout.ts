@@ -7,6 +7,9 @@ import { DEFAULT_PORT } from '../connection.js';
 /** The listener name of the proxy in front of the HTTP gateways. */
 export const HTTP_PROXY = 'http';
 const HTTP_PROXY_OFFSET = 10;
+/** The listener name of the supervisor's console. */
+export const CONSOLE = 'console';
+const CONSOLE_OFFSET = 9;
 /** The preferred port of the HTTP proxy when the gRPC proxy listens on DEFAULT_PORT. */
 export const DEFAULT_HTTP_PORT = DEFAULT_PORT + HTTP_PROXY_OFFSET;
 export const DEFAULT_STORES = 3;
@@ -90,7 +93,11 @@ export function portCandidatesOf(
   nodes: readonly NodeSpec[],
   options: { readonly ports: ClusterRecord['ports']; readonly basePort: number },
 ): PortCandidates[] {
-  return [...nodes.flatMap(listenersOf), { listener: HTTP_PROXY, offset: HTTP_PROXY_OFFSET }].map(({ listener, offset }) => {
+  const own = [
+    { listener: HTTP_PROXY, offset: HTTP_PROXY_OFFSET },
+    { listener: CONSOLE, offset: CONSOLE_OFFSET },
+  ];
+  return [...nodes.flatMap(listenersOf), ...own].map(({ listener, offset }) => {
     const previous = options.ports[listener];
     const scanned = Array.from({ length: PORTS_TRIED_MAX }, (_, index) => options.basePort + 100 + index);
     const defaults = [options.basePort + offset, ...scanned].filter((port) => port < EPHEMERAL_PORTS_FROM);
@@ -107,12 +114,15 @@ export function configOf(
   const addressOf = (listener: string): string => `${HOST}:${cluster.ports[listener]}`;
   const stores = cluster.nodes.filter(({ role }) => role === 'store');
   const listen = addressOf(node.name);
+  // Any port will do, because nodes report their admin ports to the console and to seqctl.
+  const adminListen = `${HOST}:0`;
   const config =
     node.role === 'alloc'
       ? {
           role: 'alloc',
           name: node.name,
           listen,
+          adminListen,
           httpListen: addressOf(httpListenerOf(node.name)),
           dataDir: cluster.dataDir,
           stores: stores.map(({ name }) => addressOf(name)),
@@ -124,6 +134,7 @@ export function configOf(
           nodeId: node.id,
           dataDir: cluster.dataDir,
           listen,
+          adminListen,
           peerListen: addressOf(peerListenerOf(node)),
           members: stores.map((store) => ({
             id: store.id,

@@ -6,12 +6,17 @@ import { messageOf, SeqError } from '../../base/errors.js';
 const CONNECTIONS_MAX = 2_000;
 /** How long one AllocSvr may take to accept a connection, in ms, before the next one is tried. */
 const CONNECT_TIMEOUT_MS = 1_000;
+/** How long a connection may stay silent while the proxy waits to see whether it asks for the home page. */
+const FIRST_BYTES_LIMIT_MS = 30_000;
+const HOME_PAGE_REQUEST = /^GET \/(console\/?)? HTTP\/1\.[01]\r.*\naccept: text\/html/is;
 
 export interface TcpProxyOptions {
   /** 0 selects any free port. */
   readonly port: number;
   /** Returns the loopback ports that are serving. It is called for each new connection. */
   readonly targets: () => readonly number[];
+  /** The URL to which a browser that asks for / is redirected. Only for HTTP. */
+  readonly homePage?: string;
   readonly clock: Clock;
 }
 
@@ -53,12 +58,28 @@ export class TcpProxy {
 
   #accept(socket: Socket): void {
     this.#track(socket);
+    const { homePage, clock } = this.#options;
+    if (homePage === undefined) return this.#balance(socket);
+    const cancel = clock.after(FIRST_BYTES_LIMIT_MS, () => socket.destroy());
+    socket.once('close', cancel);
+    socket.once('data', (bytes: Buffer) => {
+      if (HOME_PAGE_REQUEST.test(bytes.toString('latin1'))) {
+        socket.end(`HTTP/1.1 302 Found\r\nlocation: ${homePage}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
+        return;
+      }
+      cancel();
+      socket.pause().unshift(bytes);
+      this.#balance(socket);
+    });
+  }
+
+  #balance(socket: Socket): void {
     const targets = this.#options.targets();
     this.#nextTarget = (this.#nextTarget + 1) % Math.max(1, targets.length);
     this.#forward(socket, [...targets.slice(this.#nextTarget), ...targets.slice(0, this.#nextTarget)]);
   }
 
-  /** Tries `targets` in order. Retrying is safe because nothing has been read from the client yet. */
+  /** Tries `targets` in order. Retrying is safe because nothing has been forwarded yet. */
   #forward(socket: Socket, targets: readonly number[]): void {
     const [target, ...others] = targets;
     if (target === undefined || socket.destroyed) return void socket.destroy();

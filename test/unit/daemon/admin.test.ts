@@ -10,7 +10,7 @@ import { SeqError } from '../../../src/base/errors.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { debugLogLevel, debugRecord, debugShow } from '../../../src/cli/commands/debug.js';
 import type { AllocConfig, StoreConfig } from '../../../src/config/config.js';
-import { withAdmin } from '../../../src/daemon/admin.js';
+import { allocSample, withAdmin } from '../../../src/daemon/admin.js';
 import { serveAlloc } from '../../../src/daemon/alloc.js';
 import type { ProcessContext, Running } from '../../../src/daemon/process.js';
 import { serveStore } from '../../../src/daemon/store.js';
@@ -60,7 +60,13 @@ describe('a node with an admin port', function () {
       withAdmin({
         address,
         config: allocConfig('127.0.0.1:1'),
-        telemetry: { metrics: new Metrics({ version: 'x', hasProcess: false }), checks: [], pages: {} },
+        telemetry: {
+          metrics: new Metrics({ version: 'x', hasProcess: false }),
+          checks: [],
+          pages: {},
+          listening: () => undefined,
+          sample: (query) => allocSample(undefined, query),
+        },
         context,
         start,
       });
@@ -277,7 +283,7 @@ describe('a node with an admin port', function () {
           expect(name.endsWith('_total'), name).to.equal(type === 'counter');
           if (!name.startsWith('seqsvr_')) continue;
           const labels = [...samples.keys()].flatMap((sample) => [...sample.matchAll(/(\w+)="/g)].map(([, label]) => label));
-          expect(['version', 'node', 'reason', 'result', 'state', 'kind', 'method', 'code', 'peer', 'le'], name).to.include.members([
+          expect(['version', 'node', 'reason', 'result', 'outcome', 'state', 'kind', 'method', 'code', 'peer', 'le'], name).to.include.members([
             ...new Set(labels),
           ]);
         }
@@ -300,6 +306,7 @@ function storeConfig(dataDir: string): StoreConfig {
     advertise: local,
     peerAdvertise: local,
     members: [{ id: 1, name: 's1', peerAddress: local, address: local }],
+    keySlots: 0,
     geometry: { firstUid: 0n, lastUid: 69n, uidsPerSection: 10 },
     lease: { leaseMs: 3_000, driftPpm: 10_000, marginMs: 100 },
     leaseInFile: {},

@@ -27,7 +27,7 @@ describe('storeTelemetry', () => {
         isLeading,
         identity: { nodeId: 1 },
         members: { list: () => MEMBERS },
-        work: { tally, pendingCount: 3 },
+        work: { stats: tally, pendingCount: 3 },
         raft: {
           role: isLeading ? 'leader' : 'follower',
           term: 1,

@@ -1,0 +1,204 @@
+import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import {
+  type Decision,
+  DECISIONS_MAX,
+  Monitor,
+  type NodeRow,
+  type Overview,
+  type OwnedRange,
+  percentText,
+  type Sample,
+} from '../../console/overview.js';
+import type { RoutingTable } from '../../model/routing.js';
+import { ChannelPool } from '../../rpc/client/channel-pool.js';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { quietGrpc } from '../../rpc/server/server.js';
+import { fetchStatuses, type NodeAnswer } from '../../telemetry/cluster-health.js';
+import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { CONNECTION_OPTIONS, parseConnection } from '../connection.js';
+import { transportOf } from '../dial.js';
+import { ATTEMPT_LIMIT_MS, exitOfHealth, fetchTable, probe, requireAccess } from '../inspect.js';
+import { type Column, isHumanReadable, numberText, print, renderTable } from '../output.js';
+import type { Streams } from '../terminal.js';
+import { WATCH_OPTIONS, watching } from '../watch.js';
+
+const STRIP_WIDTH = 72;
+/** The letters that stand for AllocSvrs in the strip. Further AllocSvrs are '+', and listed only with `-o wide`. */
+const LETTERS = 'ABCDEFGHIJKLMNOP';
+/** How many problems, and details of each check, are listed without `-o wide`. */
+const DETAILS_MAX = 3;
+const MARKS = { ok: 'ok', warn: 'warn', bad: 'fail', none: '' } as const;
+
+/** `seqctl top` */
+export function topCommand(streams: Streams, choose: Choose): Command {
+  return defineCommand(
+    (command) =>
+      asLeaf(command)
+        .options(CONNECTION_OPTIONS)
+        .options(WATCH_OPTIONS)
+        .option('once', { type: 'boolean', default: false, describe: 'Print once and exit (the default without a terminal)', group: 'Output:' })
+        .example('$0 top', 'Watch the cluster until Ctrl-C')
+        .example('$0 top --once -o wide', 'Print every AllocSvr and certificate once'),
+    (flags) =>
+      choose(async () => {
+        const args = parseConnection(flags);
+        const clock = systemClock;
+        const watch = !flags.once && (flags.watch || (streams.terminal.isScreen === true && isHumanReadable(args.output)));
+        quietGrpc();
+        const pool = new ChannelPool({ clock, wire: transportOf(args) });
+        const monitor = new Monitor(clock, remoteSampler({ ...args, pool, clock, attemptMs: Math.min(ATTEMPT_LIMIT_MS, args.timeoutMs) }));
+        let hasSample = false;
+        const run = watching({ ...flags, watch }, streams, async (connection, { output }) => {
+          if (!hasSample) {
+            await probe(connection, clock);
+            // Rates need two samples. A timer may fire slightly early, which would return the first one again.
+            await sleep(clock, (await monitor.overview()).refreshMs * 1.1);
+            hasSample = true;
+          }
+          const overview = await monitor.overview();
+          print(output, args.output, { kind: 'Overview', body: overview, table: topText(overview, args.output === 'wide') });
+          return exitOfHealth(overview.health);
+        });
+        try {
+          return await run();
+        } finally {
+          pool.close();
+        }
+      }),
+  );
+}
+
+interface SamplerOptions {
+  readonly endpoints: readonly string[];
+  readonly pool: ChannelPool;
+  readonly clock: Clock;
+  /** The time limit for finding the cluster at the endpoints. */
+  readonly timeoutMs: number;
+  /** The time limit of each later call. */
+  readonly attemptMs: number;
+}
+
+/**
+ * Returns a function that samples a cluster over gRPC. Once it has found the cluster it no longer needs the endpoints,
+ * and during an outage it keeps the last routing table and decisions. It rejects if access is denied.
+ */
+export function remoteSampler(options: SamplerOptions): () => Promise<Sample> {
+  const { endpoints, pool, clock, attemptMs } = options;
+  const query = { pool, clock, timeoutMs: attemptMs };
+  let last: Sample | undefined;
+  return async () => {
+    const known = last ?? { table: await fetchTable(endpoints, options), answers: [], decisions: [] };
+    pool.setCluster(known.table.clusterId);
+    const asked = addressesOf(known.table, known.answers);
+    pool.keepOnly(asked);
+    const first = await fetchStatuses([...asked], query);
+    const leader = first.find(({ status }) => status?.role?.$case === 'store' && status.role.value.raftRole === 'leader');
+    const source = leader ?? first.find(({ status }) => status !== undefined);
+    const [table = known.table, decisions = known.decisions] = await Promise.all([
+      source && fetchTable([source.address], query).catch(ignoreOutage),
+      leader && fetchDecisions(leader.address, options).catch(ignoreOutage),
+    ]);
+    const added = [...addressesOf(table, first)].filter((address) => !asked.has(address));
+    last = { ...requireAccess({ table, answers: [...first, ...(await fetchStatuses(added, query))] }), decisions };
+    return last;
+  };
+}
+
+function addressesOf(table: RoutingTable, answers: readonly NodeAnswer[]): ReadonlySet<string> {
+  const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
+  const nodes = [...table.stores, ...table.allocs, ...stores.flatMap(({ members, allocs }) => [...members, ...allocs])];
+  return new Set(nodes.map(({ address }) => address).filter((address) => address !== ''));
+}
+
+async function fetchDecisions(leader: string, { pool, attemptMs }: SamplerOptions): Promise<Decision[]> {
+  const { records } = await pool.to(leader).call(Placement.getHistory, { limit: DECISIONS_MAX }, { timeoutMs: attemptMs });
+  return records.map(({ atUnixMs, kind, reason, sectionCount }) => ({ atUnixMs: Number(atUnixMs), kind, reason, sectionCount }));
+}
+
+function ignoreOutage(error: unknown): undefined {
+  if (SeqError.is(error) && error.retryable) return undefined;
+  throw error;
+}
+
+const STORE_COLUMNS: readonly Column<NodeRow>[] = [
+  { title: 'STORE', cell: ({ name }) => name },
+  { title: 'STATE', cell: ({ state }) => state ?? '' },
+  { title: 'TERM', cell: ({ term }) => numberText(term) },
+  { title: 'APPLIED', cell: ({ appliedIndex }) => numberText(appliedIndex) },
+  { title: 'BEHIND', cell: ({ lag }) => numberText(lag) },
+  { title: 'UPTIME', cell: ({ uptime }) => uptime ?? '' },
+  { title: 'CONSOLE', cell: ({ adminAddress }) => adminAddress ?? '' },
+];
+
+const DECISION_COLUMNS: readonly Column<Decision>[] = [
+  { title: 'DECIDED', cell: ({ atUnixMs }) => `${isoTime(atUnixMs).slice(0, 19)}Z` },
+  { title: 'KIND', cell: ({ kind }) => kind },
+  { title: 'SECTIONS', cell: ({ sectionCount }) => String(sectionCount) },
+  { title: 'REASON', cell: ({ reason }) => reason },
+];
+
+/** Renders an overview for a terminal. Unless `isWide` is set, long lists are shortened. */
+export function topText(overview: Overview, isWide: boolean): string {
+  const { clusterId, health, summary, problems, next, traffic, uidRanges, keyRanges, checks } = overview;
+  const shorten = (items: readonly string[]): readonly string[] =>
+    isWide || items.length <= DETAILS_MAX ? items : [...items.slice(0, DETAILS_MAX), `and ${items.length - DETAILS_MAX} more`];
+  const rank = ({ state = '' }: NodeRow): number => ['serving', 'gone'].indexOf(state);
+  const allocs = overview.allocs.length > LETTERS.length ? overview.allocs.toSorted((one, other) => rank(one) - rank(other)) : overview.allocs;
+  const letters = new Map(allocs.map(({ name }, index) => [name, LETTERS[index] ?? '+']));
+  const lines = [
+    `cluster ${clusterId} is ${health}`,
+    summary,
+    ...shorten(problems).map((problem) => `  ${problem}`),
+    ...(next === undefined ? [] : [`next: ${next.command}   # ${next.why}`]),
+    '',
+    `numbers/s ${figureText(traffic.numbersPerSecond)}   p99 ${figureText(traffic.latencyP99Ms)} ms   raises/s ${figureText(traffic.raisesPerSecond)}`,
+    `uids [${stripOf(uidRanges, letters)}]`,
+    ...(keyRanges.length === 0 ? [] : [`keys [${stripOf(keyRanges, letters)}]`]),
+    '',
+    ...checks.flatMap(({ verdict, title, value, details, runbook }) => {
+      const needsAction = verdict === 'warn' || verdict === 'bad';
+      const head = `${MARKS[verdict].padEnd(6)}${title.padEnd(14)}${value}${needsAction ? ` (runbook ${runbook})` : ''}`;
+      return [head, ...(needsAction || isWide ? shorten(details) : []).map((detail) => `${' '.repeat(20)}${detail}`)];
+    }),
+  ];
+  return [
+    // A reason must not be able to send escape sequences to the terminal.
+    lines.map((line) => `${line.replaceAll(/\p{Cc}+/gu, ' ')}\n`).join(''),
+    renderTable(STORE_COLUMNS, overview.stores),
+    allocTable(allocs, letters, isWide),
+    renderTable(DECISION_COLUMNS, overview.decisions),
+  ].join('\n');
+}
+
+function allocTable(allocs: readonly NodeRow[], letters: ReadonlyMap<string, string>, isWide: boolean): string {
+  const columns: readonly Column<NodeRow>[] = [
+    { title: 'ALLOCSVR', cell: ({ name }) => `${letters.get(name)} ${name}` },
+    { title: 'STATE', cell: ({ state }) => state ?? '' },
+    { title: 'SHARE', cell: ({ share = 0 }) => percentText(share) },
+    { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
+    { title: 'NUMBERS/S', cell: ({ numbersPerSecond }) => figureText(numbersPerSecond) },
+    { title: 'UPTIME', cell: ({ uptime }) => uptime ?? '' },
+  ];
+  const shown = isWide ? allocs : allocs.slice(0, LETTERS.length);
+  return `${renderTable(columns, shown)}${shown.length < allocs.length ? `+ ${allocs.length - shown.length} more; -o wide lists all\n` : ''}`;
+}
+
+/** Draws ranges as their owners' letters. A cell with any unserved section is '!'. */
+function stripOf(ranges: readonly OwnedRange[], letters: ReadonlyMap<string, string>): string {
+  const total = ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
+  const cells: string[] = [];
+  let section = 0;
+  for (const { sectionCount, alloc, isServed } of ranges) {
+    const first = Math.floor((section * STRIP_WIDTH) / total);
+    section += sectionCount;
+    for (let cell = first; cell < (section * STRIP_WIDTH) / total; cell += 1)
+      cells[cell] = isServed ? (cells[cell] ?? letters.get(alloc) ?? '+') : '!';
+  }
+  return cells.join('');
+}
+
+function figureText(value: number | undefined): string {
+  if (value === undefined) return '-';
+  return String(value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
+}

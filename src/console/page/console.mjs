@@ -1,0 +1,126 @@
+// Polls the overview, and handles signing in and the controls of a dev cluster.
+import { OwnershipMap, Tile } from './charts.mjs';
+import { element, find, numberText, render } from './dom.mjs';
+import { showHealth, showPanels, showRunbook } from './panels.mjs';
+
+const RETRY_MS = 1_000;
+const REQUEST_LIMIT_MS = 15_000;
+/** The page is greyed out if a refresh takes this long, so that old data does not pass for current. */
+const STALE_AFTER_MS = 4_000;
+/** How many of the numbers taken by hand stay on the page. */
+const TAKEN_MAX = 4;
+
+const drawings = [
+  new Tile('numbersPerSecond', ''),
+  new Tile('latencyP99Ms', 'ms'),
+  new Tile('raisesPerSecond', ''),
+  new Tile('stableLagMs', 'ms'),
+  new OwnershipMap(),
+];
+let overview;
+
+onSubmit('#sign-in', ({ token }) => {
+  // A cookie would also be sent to every other port of this host.
+  sessionStorage.setItem('token', token.trim());
+  find('#sign-in').reset();
+  find('#sign-in').hidden = true;
+  void poll();
+});
+onSubmit('#take', (fields) => void takeNumber(fields).catch(showRefusal));
+find('#filter').addEventListener('input', () => showPanels(overview));
+find('main').addEventListener('click', ({ target }) => {
+  if (target.dataset.act !== undefined && target.ariaDisabled !== 'true') call('POST', target.dataset.act).catch(showRefusal);
+});
+find('#runbook').addEventListener('close', () => history.replaceState(null, '', location.pathname));
+addEventListener('hashchange', openRunbook);
+openRunbook();
+void poll();
+
+/** Refreshes the page until the node asks for credentials. A hidden tab causes no load. */
+async function poll() {
+  for (;;) {
+    try {
+      if (!document.hidden) await refresh();
+    } catch (error) {
+      if (error.status === 401 || error.status === 403) {
+        askForToken(error);
+        return;
+      }
+      showOutage(error);
+    }
+    await new Promise((resolve) => setTimeout(resolve, overview?.refreshMs ?? RETRY_MS));
+  }
+}
+
+async function refresh() {
+  const main = find('main');
+  const timer = setTimeout(() => main.classList.add('stale'), STALE_AFTER_MS);
+  overview = await call('GET', 'overview').finally(() => clearTimeout(timer));
+  main.hidden = false;
+  main.classList.remove('stale');
+  showNotice('');
+  showPanels(overview);
+  for (const drawing of drawings) drawing.show(overview);
+}
+
+/** Rejects with the node's message and the HTTP `status`, which is absent if the node did not respond. */
+async function call(method, path) {
+  const token = sessionStorage.getItem('token');
+  const headers = token === null ? {} : { authorization: `Bearer ${token}` };
+  const response = await fetch(`api/${path}`, { method, headers, signal: AbortSignal.timeout(REQUEST_LIMIT_MS) });
+  const body = await response.json();
+  if (!response.ok) throw Object.assign(new Error(body.message), { status: response.status });
+  return body;
+}
+
+function askForToken({ status, message }) {
+  if (status === 403) showNotice(message);
+  else showNotice(sessionStorage.getItem('token') === null ? '' : 'This node does not know that token.');
+  sessionStorage.removeItem('token');
+  showHealth('signed out');
+  find('main').hidden = true;
+  // Tokens exist only with TLS, and must never be sent without it.
+  find('#sign-in').hidden = location.protocol !== 'https:';
+  find('#sign-in input').focus();
+}
+
+function showOutage({ status, message }) {
+  const age = overview === undefined ? '' : ` The page shows the state at ${new Date(overview.atUnixMs).toLocaleTimeString('en-GB')}.`;
+  showHealth(status === undefined ? 'disconnected' : 'unknown');
+  render('#summary');
+  showNotice(`No data from ${location.host}: ${message}. Retrying.${age}`);
+  find('main').classList.add('stale');
+}
+
+function showNotice(text) {
+  render('#notice', text);
+  find('#notice').hidden = text === '';
+}
+
+async function takeNumber({ kind, name }) {
+  const { seq, tookMs } = await call('POST', `next?${kind}=${encodeURIComponent(name)}`);
+  showResult(element('b', {}, numberText(seq)), element('span', { class: 'soft small' }, `${kind} ${name} · ${numberText(tookMs)} ms`));
+}
+
+function showRefusal({ message }) {
+  showResult(element('span', { class: 'bad small' }, message));
+}
+
+function showResult(...parts) {
+  find('#taken').prepend(element('li', { class: 'spread' }, parts));
+  find('#taken').children[TAKEN_MAX]?.remove();
+}
+
+function openRunbook() {
+  if (location.hash === '') return;
+  fetch('runbooks.txt')
+    .then(async (response) => showRunbook(await response.text(), location.hash))
+    .catch(showOutage);
+}
+
+function onSubmit(form, handle) {
+  find(form).addEventListener('submit', (event) => {
+    event.preventDefault();
+    handle(Object.fromEntries(new FormData(event.target)));
+  });
+}

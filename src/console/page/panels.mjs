@@ -1,0 +1,194 @@
+// The parts of the page that consist of text: header, nodes, decisions, checks and the checker of the load.
+import { swatchOf } from './charts.mjs';
+import { element, find, numberText, percentText, render } from './dom.mjs';
+
+/** A longer table of AllocSvrs gets a filter, and lists those in trouble first. */
+const SHORT_TABLE_MAX = 16;
+const PROBLEMS_MAX = 4;
+/** More details of a check are folded away. */
+const OPEN_DETAILS_MAX = 2;
+const MARKS = { ok: '✓', warn: '!', bad: '✕', none: '–' };
+/** The colour of a health word or node state. All others are warnings. */
+const TONES = {
+  healthy: 'ok',
+  leader: 'ok',
+  serving: 'ok',
+  follower: 'none',
+  learner: 'none',
+  gone: 'none',
+  unavailable: 'bad',
+  unreachable: 'bad',
+  quarantined: 'bad',
+  down: 'bad',
+  disconnected: 'bad',
+};
+const toneOf = (word) => TONES[word] ?? 'warn';
+
+export function showHealth(word) {
+  render('#health', word);
+  find('#health').className = toneOf(word);
+  document.title = `${word} · seqsvr`;
+}
+
+export function showPanels(overview) {
+  const { health, summary, clusterId, routingVersion, scope, decisions, checks, playground } = overview;
+  showHealth(health);
+  render('#summary', summary);
+  render('#identity', `${playground ? 'dev cluster' : 'cluster'} ${clusterId.slice(0, 8)} · routing version ${routingVersion}`);
+  showStores(overview);
+  showAllocs(overview);
+  find('#history').hidden = scope !== 'cluster';
+  render('#decisions', decisions.map(decisionOf));
+  showProblems(overview);
+  render('#checks', checks.map(checkOf));
+  find('#playground').hidden = playground === undefined;
+  if (playground !== undefined) showLoad(playground.load);
+}
+
+function showStores({ scope, stores, playground }) {
+  const name = { title: 'Name', cell: linkTo };
+  if (scope !== 'cluster') {
+    showTable('#stores', [name, { title: 'Address', cell: ({ address }) => address }], stores);
+    return;
+  }
+  const figures = [
+    { title: 'Term', class: 'minor', cell: ({ term }) => numberText(term) },
+    { title: 'Applied', class: 'minor', cell: ({ appliedIndex }) => numberText(appliedIndex) },
+    { title: 'Behind', cell: ({ lag }) => numberText(lag) },
+  ];
+  showTable('#stores', nodeColumns(name, figures, playground), stores);
+}
+
+function showAllocs({ allocs, playground }) {
+  const name = { title: 'Name', cell: (node) => [swatchOf(node.name), linkTo(node)] };
+  const figures = [
+    { title: 'Share', cell: ({ share }) => percentText(share) },
+    { title: 'Sections', class: 'minor', cell: ({ sections }) => numberText(sections) },
+    { title: 'Numbers/s', class: 'minor', cell: ({ numbersPerSecond }) => numberText(numbersPerSecond) },
+  ];
+  const filter = find('#filter');
+  filter.hidden = allocs.length <= SHORT_TABLE_MAX;
+  const rank = ({ state }) => ['serving', 'gone'].indexOf(state);
+  const matches = (node) => `${node.name} ${node.state}`.toLowerCase().includes(filter.value.toLowerCase());
+  const rows = filter.hidden ? allocs : allocs.filter(matches).sort((one, other) => rank(one) - rank(other));
+  showTable('#allocs', nodeColumns(name, figures, playground), rows);
+}
+
+function nodeColumns(name, figures, playground) {
+  const last = playground
+    ? { title: 'Process', cell: (node) => buttonsOf(node.name, playground.processes[node.name]) }
+    : { title: 'Version', cell: ({ version }) => version ?? '–' };
+  const state = { title: 'State', cell: (node) => stateOf(node, playground?.processes[node.name]) };
+  return [name, state, ...figures, { title: 'Uptime', class: 'minor', cell: ({ uptime }) => uptime ?? '–' }, last];
+}
+
+function showTable(target, columns, rows) {
+  const rowOf = (tag, contentOf) =>
+    element(
+      'tr',
+      {},
+      columns.map((column) => element(tag, { class: column.class }, contentOf(column))),
+    );
+  const head = rowOf('th', ({ title }) => title);
+  const body = rows.map((row) => rowOf('td', ({ cell }) => cell(row)));
+  render(target, element('thead', {}, head), element('tbody', {}, body));
+}
+
+function linkTo({ name, address, adminAddress }) {
+  return adminAddress === undefined ? name : element('a', { href: `//${adminAddress}/console/`, title: address }, name);
+}
+
+/** The supervisor of a dev cluster knows why a node does not respond. */
+function stateOf({ state, error }, processState = 'running') {
+  const word = processState === 'running' ? state : processState;
+  return element('span', { class: `pill ${toneOf(word)}`, title: error }, word === 'noLease' ? 'no lease' : word);
+}
+
+function buttonsOf(name, processState = 'down') {
+  const button = (act, label, tone) => {
+    // Unlike `disabled`, `aria-disabled` keeps the keyboard focus on the button.
+    const aria = { 'aria-label': `${label} ${name}`, 'aria-disabled': processState === 'down' };
+    return element('button', { class: tone, 'data-act': `${act}?node=${encodeURIComponent(name)}`, ...aria }, label);
+  };
+  const toggle = processState === 'paused' ? 'resume' : 'pause';
+  return [button(toggle, toggle), button('kill', 'kill -9', 'bad')];
+}
+
+function decisionOf({ atUnixMs, kind, reason, sectionCount }) {
+  const at = new Date(atUnixMs);
+  const day = at.toDateString() === new Date().toDateString() ? '' : `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} `;
+  return element(
+    'li',
+    {},
+    element('time', { class: 'soft small', title: at.toISOString() }, day, at.toLocaleTimeString('en-GB')),
+    element('span', { class: 'minor' }, element('span', { class: 'pill none' }, kind)),
+    element('span', {}, reason),
+    element('span', { class: 'soft small minor' }, sectionCount > 0 && `${numberText(sectionCount)} section${sectionCount === 1 ? '' : 's'}`),
+  );
+}
+
+function showProblems({ problems, next }) {
+  render(
+    '#problems',
+    problems.slice(0, PROBLEMS_MAX).map((problem) => element('li', {}, problem)),
+    problems.length > PROBLEMS_MAX && element('li', {}, `and ${problems.length - PROBLEMS_MAX} more`),
+    next !== undefined && element('li', {}, 'Next: ', element('code', {}, next.command), ` ${next.why}`),
+  );
+}
+
+function checkOf({ title, value, verdict, details, runbook }) {
+  const needsAction = verdict === 'warn' || verdict === 'bad';
+  const list = element(
+    'ul',
+    {},
+    details.map((detail) => element('li', {}, detail)),
+  );
+  const shown = details.length > OPEN_DETAILS_MAX ? element('details', {}, element('summary', {}, `Show all ${details.length}`), list) : list;
+  const link = needsAction && element('a', { href: `#${runbook.toLowerCase()}`, 'aria-label': `Runbook: ${title}` }, 'Runbook');
+  return element(
+    'li',
+    {},
+    element('i', { class: verdict, role: 'img', 'aria-label': verdict }, MARKS[verdict]),
+    element('div', { class: 'spread' }, element('span', {}, title), element('b', { class: needsAction ? verdict : 'soft' }, value)),
+    element('div', { class: 'soft small' }, shown, link),
+  );
+}
+
+function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failedCount }) {
+  render('#load', isRunning ? 'Stop load' : 'Start load');
+  find('#load').dataset.act = isRunning ? 'load/stop' : 'load/start';
+  const clean = checkedCount > 0 ? 'ok' : 'none';
+  const figure = (title, count, tone) =>
+    element('div', {}, element('dt', { class: 'soft small' }, title), element('dd', { class: `big ${count > 0 ? tone : clean}` }, numberText(count)));
+  render(
+    '#checker',
+    figure('Repeats', repeatCount, 'bad'),
+    figure('Order violations', violationCount, 'bad'),
+    figure('Failed calls', failedCount, 'warn'),
+  );
+  render(
+    '#checked',
+    checkedCount > 0 ? `${numberText(checkedCount)} numbers checked. Kill anything.` : 'Start the load, then kill or pause any process.',
+  );
+}
+
+/** Opens the section of the runbooks that `anchor` names, if there is one. */
+export function showRunbook(markdown, anchor) {
+  const sections = markdown.split(/^## /m).map((section) => section.split(/\n+/));
+  const [title, ...lines] = sections.find(([heading]) => `#${heading.toLowerCase()}` === anchor) ?? [];
+  if (title === undefined) return;
+  render('#runbook h2', title);
+  render(
+    '#runbook div',
+    lines.map((line) => element('p', {}, line.split(/(`[^`]+`|\*\*.+?\*\*|\[[^\]]+\]\(.+?\))/).map(inlineOf))),
+  );
+  if (!find('#runbook').open) find('#runbook').showModal();
+}
+
+function inlineOf(text) {
+  if (text.startsWith('`')) return element('code', {}, text.slice(1, -1));
+  if (text.startsWith('**')) return element('b', {}, text.slice(2, -2));
+  const [, label = text, href = ''] = /^\[(.+)\]\((.+)\)$/.exec(text) ?? [];
+  const [anchor] = /#seqsvr\w+$/.exec(href) ?? [];
+  return anchor === undefined ? label : element('a', { href: anchor }, label);
+}

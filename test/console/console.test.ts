@@ -1,0 +1,247 @@
+import { createHash } from 'node:crypto';
+import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
+import { systemClock as clock } from '../../src/base/clock.js';
+import { systemRandom as random } from '../../src/base/random.js';
+import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509.js';
+import { parseConfig } from '../../src/config/config.js';
+import { ConsoleHandler } from '../../src/console/handler.js';
+import { Monitor } from '../../src/console/overview.js';
+import { serveAlloc } from '../../src/daemon/alloc.js';
+import type { ProcessContext, Running } from '../../src/daemon/process.js';
+import { serveStore } from '../../src/daemon/store.js';
+import type { Role } from '../../src/rpc/auth/access.js';
+import { AdminServer } from '../../src/telemetry/admin-server.js';
+import { LogThreshold } from '../../src/telemetry/log-level.js';
+import { freePorts } from '../jepsen/ports.js';
+import { projectRoot } from '../project-root.js';
+import { sampleOf } from '../unit/console/fixture.js';
+import { type DevCluster, launchChromium, startDevCluster } from './browser.js';
+
+const MARKUP = '<img src=x><b>bold</b>';
+const fail = (error: unknown): never => expect.fail(String(error));
+
+describe("the console's files", () => {
+  it("stay under 150 KB, with the runbooks and uPlot's licence", () => {
+    const folder = join(projectRoot, 'dist', 'src', 'console', 'page');
+    expect(readdirSync(folder)).to.include('uplot-license.txt');
+    expect(readdirSync(folder).reduce((sum, name) => sum + statSync(join(folder, name)).size, 0)).to.be.below(150_000);
+  });
+});
+
+describe('the console in a browser', function () {
+  this.timeout(90_000);
+  let browser: Browser | undefined;
+  let page: Page;
+  /** The page's errors, and its requests to other origins. */
+  let complaints: string[] = [];
+
+  async function open(url: string, options: BrowserContextOptions = {}): Promise<void> {
+    complaints = [];
+    page = await browser!.newPage(options);
+    page.on('pageerror', (error) => complaints.push(error.message));
+    page.on('console', (message) => message.type() === 'error' && complaints.push(message.text()));
+    page.on('request', (request) => {
+      if (!request.isNavigationRequest() && new URL(request.url()).origin !== new URL(page.url()).origin) complaints.push(request.url());
+    });
+    await page.goto(url);
+  }
+  const sees = (selector: string, hasText: string | RegExp): Promise<void> => page.locator(selector, { hasText }).first().waitFor();
+  const press = (name: string): Promise<void> => page.getByRole('button', { name }).click();
+
+  async function tabTo(selector: string): Promise<void> {
+    for (let count = 0; (await page.locator(`${selector}:focus`).count()) === 0; count += 1) {
+      expect(count, `presses of Tab to reach ${selector}`).to.be.below(40);
+      await page.keyboard.press('Tab');
+    }
+  }
+
+  before(async function () {
+    browser = await launchChromium();
+    if (browser !== undefined) return;
+    console.log('The browser tests are skipped, because there is no chromium on PATH.');
+    this.skip();
+  });
+  afterEach(() => page.close());
+  after(() => browser?.close());
+
+  describe('of a dev cluster', () => {
+    let cluster: DevCluster;
+    before(async () => {
+      cluster = await startDevCluster();
+    });
+    after(() => cluster.stop());
+
+    it('is reached from the HTTP address, and takes numbers by keyboard', async () => {
+      await open(cluster.httpUrl);
+      expect(page.url()).to.equal(cluster.consoleUrl);
+      await sees('#health', 'healthy');
+      await tabTo('#take input');
+      await page.keyboard.press('Enter');
+      await sees('#taken li', /^1uid 42/);
+      for (const key of ['Shift+Tab', 'k', 'Tab']) await page.keyboard.press(key);
+      await page.keyboard.insertText(MARKUP);
+      await page.keyboard.press('Enter');
+      await sees('#taken li', `1key ${MARKUP}`);
+      expect(complaints).to.deep.equal([]);
+      await page.selectOption('#take select', 'uid');
+      await press('Next');
+      await sees('#taken .bad', 'uid');
+    });
+
+    it("links to each node's console, which only shows", async () => {
+      await open(cluster.consoleUrl);
+      await page.getByRole('link', { name: 'alloc-2' }).click();
+      await sees('#summary', 'AllocSvr alloc-2 only');
+      expect(await page.locator('#allocs tbody tr').count()).to.equal(1);
+      await page.getByRole('link', { name: 'store-3' }).click();
+      await sees('#summary', 'Every uid is served · 1 of 3 stores may fail');
+      await sees('#decisions', 'assign');
+      expect(await page.getByRole('button').count()).to.equal(0);
+      expect((await fetch(`${page.url()}api/kill?node=alloc-1`, { method: 'POST' })).status).to.equal(404);
+      expect(complaints).to.deep.equal([]);
+    });
+
+    it('shows a kill, a pause and their takeovers, with no violation', async () => {
+      await open(cluster.consoleUrl);
+      await press('Start load');
+      await sees('#numbersPerSecond .big', /^[1-9]/);
+      await sees('#latencyP99Ms .big', /\dms/);
+      const kill = page.locator('[aria-label="kill -9 alloc-1"]');
+      await kill.press('Enter');
+      await sees('#decisions', 'reported dead: alloc-1');
+      await sees('#allocs tr', 'alloc-1serving');
+      expect(await kill.and(page.locator(':focus')).count(), 'the focus survives refreshes').to.equal(1);
+      await press('pause alloc-2');
+      await sees('#legend', 'not served');
+      await sees('#allocs tr', 'alloc-2paused0%');
+      await press('resume alloc-2');
+      await sees('#health', 'healthy');
+      await press('Stop load');
+      await sees('#checked', 'numbers checked');
+      await sees('#checker', /^Repeats0Order violations0F/);
+      expect(complaints).to.deep.equal([]);
+    });
+
+    it('shows a paused arbiter with its reason and runbook on a phone, as seqctl top does', async () => {
+      await cluster.seqctl('arbiter', 'pause', '--yes', '--reason', MARKUP);
+      await open(cluster.consoleUrl, { viewport: { width: 360, height: 740 }, colorScheme: 'dark' });
+      await sees('#checks', MARKUP);
+      await sees('#decisions', MARKUP);
+      expect(await page.evaluate('document.documentElement.scrollWidth')).to.equal(360);
+      await page.getByRole('link', { name: 'Runbook: Arbiter' }).press('Enter');
+      await sees('#runbook code', 'arbiter resume');
+      expect(complaints).to.deep.equal([]);
+      expect(await cluster.seqctl('top'))
+        .to.match(/^warn +Arbiter +paused for/m)
+        .and.match(/^numbers\/s \d/m)
+        .and.include(MARKUP);
+    });
+  });
+
+  it('holds 42,950 ranges and 300 AllocSvrs, and says when its node is gone', async () => {
+    const owners = Array.from({ length: 42_950 }, (_, section) => section % 300);
+    let sample = sampleOf({ allocCount: 300, owners, status: { version: MARKUP } });
+    const monitor = new Monitor(clock, async () => sample);
+    const server = await AdminServer.startConsole({
+      address: '127.0.0.1:0',
+      console: new ConsoleHandler({ overview: () => monitor.overview() }),
+      onBug: fail,
+    });
+    try {
+      await open(`http://${server.address}/`);
+      await sees('#allocs tr:nth-child(300)', MARKUP);
+      sample = sampleOf({ allocCount: 300, owners, silent: ['a277'] });
+      await sees('#allocs tbody tr:first-child', 'a277unreachable');
+      expect(await page.locator('*').count()).to.be.below(5_000);
+      await page.getByLabel('Filter AllocSvrs').fill('a29');
+      expect(await page.locator('#allocs tbody tr').count()).to.equal(11);
+      expect(complaints).to.deep.equal([]);
+    } finally {
+      await server.close();
+    }
+    await sees('#health', 'disconnected');
+  });
+
+  describe('of a cluster with TLS', () => {
+    let cluster: Awaited<ReturnType<typeof startSecureCluster>>;
+    before(async () => {
+      cluster = await startSecureCluster();
+    });
+    after(() => cluster.stop());
+
+    it("asks once for a token, and accepts only a monitor's or an admin's", async () => {
+      const signIn = async (token: string): Promise<void> => {
+        await page.getByLabel('Token').fill(token);
+        await press('Sign in');
+      };
+      await open(cluster.storeOrigin, { ignoreHTTPSErrors: true });
+      await signIn('mistyped');
+      await sees('#notice', 'does not know that token');
+      await signIn('token-of-client');
+      await sees('#notice', 'it takes the role admin or monitor');
+      await signIn('token-of-monitor');
+      await sees('#allocs', 'a1serving');
+      await page.reload();
+      await sees('#checks', 'a1 listen: 29 days left');
+    });
+
+    it('lets a client certificate in', async () => {
+      const { allocOrigin: origin, monitor } = cluster;
+      await open(origin, {
+        ignoreHTTPSErrors: true,
+        clientCertificates: [{ origin, cert: Buffer.from(monitor.cert), key: Buffer.from(monitor.key) }],
+      });
+      await sees('#summary', 'AllocSvr a1 only');
+      await sees('#stores a', 's1');
+    });
+  });
+});
+
+/** Runs one store and one AllocSvr in this process. */
+async function startSecureCluster(): Promise<{ storeOrigin: string; allocOrigin: string; monitor: KeyedCertificate; stop(): Promise<void> }> {
+  const folder = mkdtempSync(join(tmpdir(), 'seqsvr-console-'));
+  const save = (text: string): string => {
+    const path = join(folder, random.id128());
+    writeFileSync(path, text, { mode: 0o600 });
+    return path;
+  };
+  const validity = { fromMs: Date.now() - 60_000, toMs: Date.now() + 30 * 86_400_000 };
+  const [callers, peers] = await Promise.all([makeCa({ name: 'callers', validity, random }), makeCa({ name: 'peers', validity, random })]);
+  const leaf = (role: Role, name: string, ca = callers): Promise<KeyedCertificate> =>
+    makeLeaf({ ca, principal: { role, name }, hosts: ['127.0.0.1'], isServer: role !== 'monitor', validity, random });
+  const files = ({ cert, key }: KeyedCertificate, ca = callers): object => ({ cert: save(cert), key: save(key), ca: save(ca.cert) });
+  const tokens = save(
+    ['client', 'monitor'].map((role) => `${createHash('sha256').update(`token-of-${role}`).digest('hex')} ${role} ${role}\n`).join(''),
+  );
+  const [listen, peerListen, storeAdmin, allocAdmin] = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
+  const members = [{ id: 1, name: 's1', address: listen, peerAddress: peerListen }];
+  const tls = { ...files(await leaf('store', 's1')), tokens, peer: files(await leaf('store', 's1', peers), peers) };
+  const configs = [
+    {
+      role: 'store',
+      name: 's1',
+      cluster: 'c'.repeat(32),
+      nodeId: 1,
+      dataDir: join(folder, 's1'),
+      listen,
+      peerListen,
+      adminListen: storeAdmin,
+      members,
+      tls,
+    },
+    { role: 'alloc', name: 'a1', listen: '127.0.0.1:0', stores: [listen], adminListen: allocAdmin, tls: files(await leaf('alloc', 'a1')) },
+  ].map((config) => parseConfig(JSON.stringify(config), 'node.yaml'));
+  const log: ProcessContext['log'] = { write: () => undefined, component: () => log };
+  const context = { clock, random, log, logThreshold: new LogThreshold({ level: 'info', clock }), fail };
+  const running: Running[] = [];
+  for (const config of configs) running.unshift(await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config, context)));
+  const stop = async (): Promise<void> => {
+    for (const node of running) await node.stop();
+    rmSync(folder, { recursive: true });
+  };
+  return { storeOrigin: `https://${storeAdmin}`, allocOrigin: `https://${allocAdmin}`, monitor: await leaf('monitor', 'ada'), stop };
+}

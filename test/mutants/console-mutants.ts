@@ -1,0 +1,47 @@
+import { type Mutant, mutant } from './mutant.js';
+
+/** Seeded bugs in the console. */
+export const CONSOLE_MUTANTS: readonly Mutant[] = [
+  mutant('console-for-every-role', {
+    rule: 'with TLS only monitors and admins see data',
+    file: 'console/handler.ts',
+    from: 'authorizeRead(CONSOLE_PATH, identify());',
+    to: 'identify();',
+    test: ['console/handler.test.ts', 'only to monitors and admins'],
+  }),
+  mutant('console-acts-for-any-origin', {
+    rule: 'a page of another origin cannot change a dev cluster',
+    file: 'console/handler.ts',
+    from: 'requireSameOrigin(request);',
+    to: '',
+    test: ['console/handler.test.ts', 'from its own origin'],
+  }),
+  mutant('console-under-any-host', {
+    rule: 'a site that resolves its name to a node reads nothing',
+    file: 'console/handler.ts',
+    from: 'isIP(host) !== 0',
+    to: 'true',
+    test: ['console/handler.test.ts', 'its own host names'],
+  }),
+  mutant('console-opens-debug-to-pages', {
+    rule: "no site can use a browser's admin certificate",
+    file: 'telemetry/debug-handler.ts',
+    from: 'refuseWebPages(request);',
+    to: '',
+    test: ['console/handler.test.ts', 'admin certificate'],
+  }),
+  mutant('console-trusts-silent-owner', {
+    rule: 'the uids of a silent owner are not served',
+    file: 'console/overview.ts',
+    from: ' && !idle.has(alloc)',
+    to: '',
+    test: ['console/overview.test.ts', 'of the uids for 3s'],
+  }),
+  mutant('console-load-misses-disorder', {
+    rule: 'the checker counts a number that goes back',
+    file: 'cli/dev/playground.ts',
+    from: 'seq <= floor',
+    to: 'false',
+    test: ['cli/dev/playground.test.ts', 'counts a number below'],
+  }),
+];

@@ -1,0 +1,61 @@
+import type { IncomingMessage } from 'node:http';
+import { expect } from 'chai';
+import { Canceller } from '../../../src/base/cancellation.js';
+import { ConsoleHandler } from '../../../src/console/handler.js';
+import { ROLES } from '../../../src/rpc/auth/access.js';
+import type { Identify } from '../../../src/telemetry/admin-server.js';
+import { DebugHandler } from '../../../src/telemetry/debug-handler.js';
+import { debugParts } from '../telemetry/debug-fixture.js';
+
+function requestOf(line: string, headers: object = {}): IncomingMessage {
+  const [method, url] = line.split(' ');
+  return { method, url, headers: { host: '127.0.0.1:7079', ...headers }, socket: {} } as IncomingMessage;
+}
+
+describe('ConsoleHandler', () => {
+  const killed: unknown[] = [];
+  const acts = new Map([['kill', (query: URLSearchParams) => void killed.push(query.get('node'))]]);
+  const handler = new ConsoleHandler({ overview: async () => ({}), acts, hostName: 's1.test' });
+  const statusOf = async (line: string, headers?: object, identify?: Identify): Promise<number> =>
+    (await handler.answer(requestOf(line, headers), identify)).status;
+
+  it('shows data only to monitors and admins', async () => {
+    for (const role of ROLES) {
+      expect(await statusOf('GET /console/api/overview', {}, () => ({ role, name: 'x' })), role).to.equal(
+        ['admin', 'monitor'].includes(role) ? 200 : 403,
+      );
+    }
+    expect(await statusOf('GET /console/api/overview', {}, () => undefined)).to.equal(401);
+  });
+
+  it('serves the page to anyone, under a strict policy', async () => {
+    const { status, headers } = await handler.answer(requestOf('GET /console/'), () => undefined);
+    expect(status).to.equal(200);
+    expect(headers?.['content-security-policy']).to.include("default-src 'none'").and.include("frame-ancestors 'none'").and.not.include('unsafe');
+  });
+
+  it('serves no other files', async () => {
+    for (const path of ['../handler.js', '%2e%2e/handler.js', 'missing.css', 'a.constructor'])
+      expect(await statusOf(`GET /console/${path}`), path).to.equal(404);
+  });
+
+  it('answers only under its own host names without TLS', async () => {
+    for (const host of ['localhost:1', '[::1]:1', 's1.test:7072']) expect(await statusOf('GET /console/api/overview', { host }), host).to.equal(200);
+    expect(await statusOf('GET /console/api/overview', { host: 'other.test:7072' })).to.equal(403);
+  });
+
+  it('acts only on a POST from its own origin', async () => {
+    for (const origin of ['http://127.0.0.1:8000', 'http://other.test', 'null'])
+      expect(await statusOf('POST /console/api/kill?node=a1', { origin }), origin).to.equal(403);
+    expect(await statusOf('GET /console/api/kill?node=a1')).to.equal(405);
+    expect(await statusOf('POST /console/api/kill?node=a2', { origin: 'http://127.0.0.1:7079' })).to.equal(200);
+    expect(killed).to.deep.equal(['a2']);
+  });
+
+  it("does not let a web page use the browser's admin certificate for /debug", async () => {
+    const debug = new DebugHandler(debugParts());
+    const admin = { identify: () => ({ role: 'admin', name: 'ada' }) as const, signal: new Canceller() };
+    expect((await debug.answer(requestOf('GET /debug/loglevel', { origin: 'https://other.test' }), admin)).status).to.equal(403);
+    expect((await debug.answer(requestOf('GET /debug/loglevel'), admin)).status).to.equal(200);
+  });
+});

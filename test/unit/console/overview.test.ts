@@ -1,0 +1,116 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { SeqError } from '../../../src/base/errors.js';
+import { topText } from '../../../src/cli/commands/top.js';
+import { Monitor, type Overview } from '../../../src/console/overview.js';
+import { projectRoot } from '../../project-root.js';
+import { expectIdle } from '../idle.js';
+import { errorOf } from '../rpc/fixture.js';
+import { VirtualClock } from '../virtual-clock.js';
+import { sampleOf, type SampleOptions } from './fixture.js';
+
+const ago = (ms: number): bigint => BigInt(new VirtualClock().wallMs() - ms);
+
+/** Takes the samples 2 s apart and returns the last overview. */
+async function overviewAfter(...samples: SampleOptions[]): Promise<Overview> {
+  const clock = new VirtualClock();
+  const monitor = new Monitor(clock, async () => sampleOf(samples.shift()));
+  for (; samples.length > 1; clock.advance(2_000)) await monitor.overview();
+  return monitor.overview();
+}
+
+describe('the overview', () => {
+  const alarms = [{ kind: 'NOSPACE', what: 'full', sinceUnixMs: ago(0), lastUnixMs: ago(0) }];
+  const rows: readonly [string, string, string, SampleOptions][] = [
+    ['Not served', 'no uids', 'ok', { silent: ['a1'], heardMsAgo: 300n }],
+    ['Not served', '50% of the uids for 3s', 'bad', { silent: ['a1'], heardMsAgo: 3_000n }],
+    ['Not served', '20% of the uids for 9s', 'bad', { owners: [0, 0, undefined, 1, 1], store: { unassignedSinceUnixMs: ago(9_000) } }],
+    ['Not served', '100% of the uids for 0s', 'bad', { alloc: { isServing: false } }],
+    ['Quorum', '1 of 3 stores may fail', 'ok', {}],
+    ['Quorum', 'no further store may fail', 'warn', { silent: ['s3'] }],
+    ['Quorum', 'only 1 of 3 stores respond', 'bad', { silent: ['s2', 's3'] }],
+    ['Quorum', 'no store leads', 'bad', { silent: ['s1'] }],
+    ['Arbiter', 'paused for 42s', 'warn', { store: { pause: { reason: 'ada', sinceUnixMs: ago(42_000) } } }],
+    ['Arbiter', 'blocked', 'bad', { store: { heldBackBy: 'too many are silent' } }],
+    ['Arbiter', 'not reported', 'none', { store: { level: undefined } }],
+    ['Last backup', '30s ago', 'ok', { vitals: { lastBackupUnixMs: ago(30_000) } }],
+    ['Last backup', '3h20m ago', 'warn', { vitals: { lastBackupUnixMs: ago(12_000_000) } }],
+    ['Last backup', 'none in the last 3h20m', 'warn', { status: { uptimeMs: 12_000_000n } }],
+    ['Certificates', '3 days left', 'warn', { vitals: { certificateSecondsLeft: { listen_roots: 9e6, listen: 3e5 } } }],
+    ['Certificates', 'expired', 'bad', { vitals: { certificateSecondsLeft: { listen: -1 } } }],
+    ['Certificates', 'not reported', 'none', { status: { vitals: undefined } }],
+    ['Readers', 'trail by 6000 ms', 'warn', { vitals: { stableLagMs: 6_000 } }],
+    ['Versions', '0.2.0, level 2', 'ok', {}],
+    ['Alarm', 'NOSPACE', 'bad', { status: { alarms } }],
+  ];
+  for (const [title, value, verdict, options] of rows) {
+    it(`reports "${title}: ${value}" as ${verdict}`, async () => {
+      expect((await overviewAfter(options)).checks.find((check) => check.title === title)).to.include({ value, verdict });
+    });
+  }
+
+  it('names only runbooks that the console carries', () => {
+    const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8');
+    const named = new Set(read('src/console/overview.ts').match(/Seqsvr\w+/g));
+    expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^## )\w+/gm)).to.include.members([...named, 'SeqsvrNoLeader']);
+  });
+
+  it('times each outage from its own beginning', async () => {
+    const down = { silent: ['a1'] };
+    expect((await overviewAfter(down, down, {}, down, down)).summary).to.include('50% of the uids for 2s');
+  });
+
+  it('derives rates and latency from the last two samples', async () => {
+    const { traffic } = await overviewAfter(
+      { alloc: { handedOutCount: 100n }, vitals: { raiseCount: 1n, replyCounts: [0, 0, 500] } },
+      { status: { uptimeMs: 2_000n }, alloc: { handedOutCount: 700n }, vitals: { raiseCount: 4n, replyCounts: [98, 2, 500] } },
+    );
+    expect(traffic).to.include({ numbersPerSecond: 600, raisesPerSecond: 3 });
+    expect(traffic.latencyP99Ms).to.be.closeTo(0.075, 1e-9);
+  });
+
+  it('has no rate across a restart', async () => {
+    const { traffic } = await overviewAfter({ alloc: { handedOutCount: 100n } }, { status: { uptimeMs: 500n }, alloc: { incarnation: 'new' } });
+    expect(traffic.numbersPerSecond).to.equal(undefined);
+  });
+
+  it('links to an admin port on a wildcard by the host of its node', async () => {
+    expect((await overviewAfter({ status: { adminAddress: '0.0.0.0:9' } })).stores[1]?.adminAddress).to.equal('s2.test:9');
+  });
+
+  it('shares one sample among all viewers, but does not keep a failed one', async () => {
+    const clock = new VirtualClock();
+    let count = 0;
+    const monitor = new Monitor(clock, async () => {
+      count += 1;
+      if (count === 1) throw new SeqError('UNAVAILABLE', 'starting');
+      return sampleOf();
+    });
+    expect((await errorOf(monitor.overview())).code).to.equal('UNAVAILABLE');
+    await Promise.all([monitor.overview(), monitor.overview()]);
+    await monitor.overview();
+    expect(count).to.equal(2);
+    await expectIdle(() => monitor.overview(), clock);
+  });
+});
+
+describe('seqctl top', () => {
+  it('draws the owners, and shows even one unserved section', async () => {
+    const owners = Array.from({ length: 42_950 }, (_, section) => (section === 7 ? undefined : Math.floor(section / 21_475)));
+    expect(topText(await overviewAfter({ owners }), false)).to.match(/^uids \[!A{35}B{36}\]$/m);
+  });
+
+  it('lists AllocSvrs in trouble first if not all fit', async () => {
+    const overview = await overviewAfter({ allocCount: 300, silent: ['a299'] });
+    expect(topText(overview, false))
+      .to.match(/^A a299 +unreachable/m)
+      .and.include('+ 284 more');
+    expect(topText(overview, true)).to.match(/^\+ a300 +serving/m);
+  });
+
+  it('passes no control characters to the terminal', async () => {
+    const overview = await overviewAfter({ store: { pause: { reason: 'ada\u001b[2J', sinceUnixMs: 0n } } });
+    expect(topText(overview, false)).to.include('ada [2J').and.not.include('\u001b');
+  });
+});
