@@ -66,7 +66,7 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
   member: {
     summary: 'Manage StoreSvr membership',
     load: async () => (await import('./commands/member.js')).memberCommand,
-    subcommands: ['list', 'add', 'promote', 'remove', 'replace', 'update'],
+    subcommands: ['list', 'add', 'promote', 'remove', 'replace', 'update', 'config'],
     withIds: ['list'],
     lookAt: 'member list',
     seeAlso: ['cluster status', 'leader show', 'store recover'],

@@ -41,7 +41,7 @@ export const STORE_WORDS: Words = {
   uidsPerSection: [10, 1, 100_000, 0, 10_000_001],
   slotCount: [40, 1, 0, 2147483648, 4294967295],
   slotsPerSection: [16, 1, 0, 4294967295],
-  secret: [16, 15].map((size) => Buffer.alloc(size).toString('base64')),
+  secret: [16, 15].map((size) => Buffer.alloc(size).toString('hex')),
   bump: SEQS,
   writeTimeoutMs: [20_000, 10_000, 1_000, 0, 4294967295],
   leaseMs: [3000, 5000, 1000, 0, 4294967295],

@@ -216,12 +216,14 @@ describe('bench', () => {
   it('refuses options that make no measurement, and names the rule', () => {
     expect(parseOptions(['--help'])).to.equal(undefined);
     expect(parseOptions(['--quick', '--only', 'next,open'])).to.deep.include({ isQuick: true, parts: new Set(['next', 'open']) });
-    expect(parseOptions(['--quick'])?.parts).to.deep.equal(new Set(['next', 'frames', 'unary', 'etcd', 'postgres', 'open', 'memory']));
+    expect(parseOptions(['--quick'])?.parts).to.deep.equal(
+      new Set(['next', 'keys', 'write', 'frames', 'unary', 'etcd', 'postgres', 'open', 'memory']),
+    );
     expect(parseOptions(['--quick', '--only', 'scale'])?.parts).to.deep.equal(new Set(['scale']));
     expect(parseOptions([])?.parts).to.deep.equal(new Set(PARTS));
     expect(parseOptions([])).to.deep.include({ rounds: 5, seconds: 3, openSeconds: 60, touchedUids: 10_000_000, json: undefined });
     expect(() => parseOptions(['--only', 'nxt'])).to.throw(
-      "--only must name some of next, frames, unary, etcd, postgres, open, scale, memory, workers, got 'nxt'",
+      "--only must name some of next, keys, write, frames, unary, etcd, postgres, open, scale, memory, workers, got 'nxt'",
     );
     expect(() => parseOptions(['--rounds', '0'])).to.throw('--rounds must be a whole number in [1, 100], got 0');
     expect(() => parseOptions(['--seconds', 'x'])).to.throw('--seconds must be in [0.1, 600], got x');

@@ -75,7 +75,7 @@ function randomRequest(random: SeededRandom): Frame {
 
 function columnOf(texts: readonly string[]): { readonly bytes: string; readonly ends: number[] } {
   let end = 0;
-  return { bytes: Buffer.from(texts.join('')).toString('base64'), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
+  return { bytes: Buffer.from(texts.join('')).toString('hex'), ends: texts.map((text) => (end += Buffer.byteLength(text))) };
 }
 
 /** A uid or a key. */

@@ -76,6 +76,7 @@ describe('seqctl import', () => {
         mode: 'apply',
         margin: '0',
         uidCount: 3_000,
+        keyCount: 0,
         ignoredCount: 0,
         highest: '11999',
         behindCount: 0,
