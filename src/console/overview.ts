@@ -181,7 +181,8 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
     clusterId: view.clusterId,
     health: view.health,
     summary: isCluster ? `${served} · ${quorum.value}` : `AllocSvr ${statuses[0]?.name} only. The console of a store shows the whole cluster.`,
-    problems: view.problems,
+    // gRPC's own description of a timeout helps nobody here. The node's row still has it.
+    problems: view.problems.map((problem) => problem.replace(/Deadline exceeded after .*/, 'timed out')),
     next: view.next,
     routingVersion: BigInt(table.version.value),
     geometry: table.geometry,

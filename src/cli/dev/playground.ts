@@ -16,6 +16,9 @@ const CALL_LIMIT_MS = 10_000;
 /** The load calls this many uids, spread evenly over the range, in rounds of concurrent calls. */
 const LOAD_UID_COUNT = 48;
 const CALLS_PER_ROUND = 8;
+/** Every eighth uid reserves its numbers and pretends to store a record, so that `stable` is seen to trail. */
+const WRITER_EVERY = 8;
+const WRITE_MS = 20;
 /** The pause between two rounds, which leaves most of the CPU to the cluster. */
 const ROUND_PAUSE_MS = 25;
 /** The load stops once no page has asked for the overview for this long. */
@@ -46,13 +49,18 @@ export async function openPlayground({ port, endpoints, geometry, supervisor, cl
   const pool = new ChannelPool({ clock });
   const monitor = new Monitor(clock, remoteSampler({ endpoints, pool, clock, timeoutMs: FIND_LIMIT_MS, attemptMs: STATUS_LIMIT_MS }));
   // The client's own order check is off, because it would hide a wrong number from the load's checker.
-  const client = SeqClient.lazy({ endpoints, clock, timeoutMs: CALL_LIMIT_MS, auditedUids: 0 });
-  const load = new CheckedLoad({ next: (uid) => client.next(uid), uids: spreadUids(geometry), clock, onBug });
+  const client = SeqClient.lazy({ endpoints, clock, timeoutMs: CALL_LIMIT_MS, auditedUids: 0, onWarning: () => undefined });
+  const uids = spreadUids(geometry);
+  const writers = new Set(uids.filter((_, index) => index % WRITER_EVERY === 0));
+  const take = (uid: bigint): Promise<bigint> => (writers.has(uid) ? client.uid(uid).write(() => sleep(clock, WRITE_MS)) : client.next(uid));
+  const load = new CheckedLoad({ next: take, uids, clock, onBug });
   const overview = async (): Promise<object> => {
     load.keepAlive();
     const cluster = await monitor.overview();
     const processes = Object.fromEntries(supervisor.children.map(({ spec, state }) => [spec.name, state]));
-    return { ...cluster, playground: { processes, load: load.stats } };
+    // The supervisor starts the nodes, so advice to start one by hand does not apply.
+    const next = cluster.next?.command.startsWith('seqsvr start') ? undefined : cluster.next;
+    return { ...cluster, next, playground: { processes, load: load.stats } };
   };
   const acts = new Map<string, Act>([
     ['next', (query) => takeNumber(client, query, clock)],

@@ -101,7 +101,7 @@ export class OwnershipMap {
     context.drawImage(canvas, 0, rowCount);
     context.globalCompositeOperation = 'source-over';
     for (const { left, width, alloc, isServed } of spansOf(uidRanges, canvas.width)) {
-      context.globalAlpha = isServed ? 0.4 : 1;
+      context.globalAlpha = isServed ? 0.55 : 1;
       context.fillStyle = isServed ? colourOf(alloc) : UNSERVED;
       context.fillRect(left, 0, width, rowCount * ROW_MS > GAP_MS ? 1 : rowCount);
     }

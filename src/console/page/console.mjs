@@ -7,8 +7,6 @@ const RETRY_MS = 1_000;
 const REQUEST_LIMIT_MS = 15_000;
 /** The page is greyed out if a refresh takes this long, so that old data does not pass for current. */
 const STALE_AFTER_MS = 4_000;
-/** How many of the numbers taken by hand stay on the page. */
-const TAKEN_MAX = 4;
 
 const drawings = [
   new Tile('numbersPerSecond', ''),
@@ -68,7 +66,8 @@ async function call(method, path) {
   const token = sessionStorage.getItem('token');
   const headers = token === null ? {} : { authorization: `Bearer ${token}` };
   const response = await fetch(`api/${path}`, { method, headers, signal: AbortSignal.timeout(REQUEST_LIMIT_MS) });
-  const body = await response.json();
+  const isJson = response.headers.get('content-type') === 'application/json';
+  const body = isJson ? await response.json() : { message: await response.text() };
   if (!response.ok) throw Object.assign(new Error(body.message), { status: response.status });
   return body;
 }
@@ -107,8 +106,7 @@ function showRefusal({ message }) {
 }
 
 function showResult(...parts) {
-  find('#taken').prepend(element('li', { class: 'spread' }, parts));
-  find('#taken').children[TAKEN_MAX]?.remove();
+  render('#taken', element('li', { class: 'spread' }, parts));
 }
 
 function openRunbook() {

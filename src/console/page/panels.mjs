@@ -166,10 +166,7 @@ function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failed
     figure('Order violations', violationCount, 'bad'),
     figure('Failed calls', failedCount, 'warn'),
   );
-  render(
-    '#checked',
-    checkedCount > 0 ? `${numberText(checkedCount)} numbers checked. Kill anything.` : 'Start the load, then kill or pause any process.',
-  );
+  render('#checked', checkedCount > 0 ? `${numberText(checkedCount)} numbers checked. Kill anything.` : 'Start the load, then kill any process.');
 }
 
 /** Opens the section of the runbooks that `anchor` names, if there is one. */

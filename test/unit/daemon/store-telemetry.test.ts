@@ -18,6 +18,7 @@ describe('storeTelemetry', () => {
   /** As much of a node as metrics look at. */
   const serverThat = (isLeading: boolean): Pick<StoreServer, 'node' | 'serverStats' | 'status'> =>
     ({
+      status: () => ({}),
       serverStats: {
         connections: { openCount: 1, refusedCount: 2, silentCount: 3, wrongProtocolCount: 4, faultyCount: 9, expiredCount: 11 },
         calls: { openCount: 5, refusedCount: 6, unfinishedCount: 7, deniedCount: 8, compressedCount: 10 },

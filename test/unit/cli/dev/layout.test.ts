@@ -25,7 +25,7 @@ describe('dev layout', () => {
 
   it('gives no two listeners the same usual port, at the largest sizes', () => {
     const usual = portCandidatesOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(({ candidates }) => candidates[0]);
-    expect(new Set(usual).size).to.equal(5 + 5 + 16 + 16 + 1);
+    expect(new Set(usual).size).to.equal(5 + 5 + 16 + 16 + 2);
     expect(usual).not.to.include(7070);
   });
 
