@@ -120,6 +120,8 @@ export const WRITE_ROUNDS_MAX = 5;
 const DEADLINE_SHARERS_MAX = 128;
 /** How much too early a shared StoreDeadline may fire. */
 const DEADLINE_SLACK_MS = 5;
+/** How many reservation ids share their random part. V8 caches the text of so few numbers. */
+const IDS_PER_PREFIX = 1_000;
 
 const NEXT: Operation<bigint> = { count: 1, intent: undefined, read: (seq) => seq };
 
@@ -199,7 +201,7 @@ interface WriterOptions extends Pick<CounterHost, 'run'> {
 /** Carries out the writes of one client: reserve, store, settle, and all of it again if the record was late. */
 export class Writer {
   readonly #options: WriterOptions;
-  #idPrefix: string | undefined;
+  #idPrefix = '';
   #idCount = 0;
   #newestDeadline: StoreDeadline | undefined;
   #storingCount = 0;
@@ -221,10 +223,9 @@ export class Writer {
       const askedAt = clock.now();
       const { seq, reservedMs } = await run(target, reserveOperation(id, false), options);
       const lastsMs = reservedMs ?? this.#plainLastsMs(target);
-      const grantedAt = clock.now();
-      const leftMs = lastsMs - longestMs(askedAt, grantedAt);
+      const leftMs = askedAt.monoMs + lastsMs - clock.nowMs();
       if (leftMs > 0) {
-        const deadline = this.#beginStoring(grantedAt.monoMs + leftMs, options?.signal);
+        const deadline = this.#beginStoring(askedAt.monoMs + lastsMs, options?.signal);
         try {
           // An error leaves the reservation open, because the record may still be committed.
           await store(seq, deadline.signal);
@@ -234,7 +235,13 @@ export class Writer {
         }
       }
       const tookMs = longestMs(askedAt, clock.now());
-      const outcome = reservedMs === undefined ? 'unknown' : await run(target, settleOperation(id, seq), options).catch(asUnknown);
+      let outcome: SettleOutcome = 'unknown';
+      try {
+        if (reservedMs !== undefined) outcome = await run(target, settleOperation(id, seq), options);
+      } catch (error) {
+        // A failed settle does not fail a write whose record is committed. The reservation expires by itself.
+        if (!(error instanceof SeqError)) throw error;
+      }
       const isInTime = outcome === 'unknown' ? tookMs < lastsMs : outcome === 'inTime';
       if (leftMs > 0 && isInTime) return seq;
     }
@@ -254,10 +261,11 @@ export class Writer {
     return { seq, id, lastsMs: Math.max(0, Math.floor(leftMs)) };
   }
 
-  /** Returns 96 random bits, drawn once per client, and a count. Random bits for each id would dominate a write. */
+  /** Returns 96 random bits and a small count. New random bits for each id would dominate the cost of a write. */
   #newId(): string {
-    this.#idPrefix ??= Buffer.from(this.#options.random.id128(), 'hex').toString('base64url', 4);
-    return `${this.#idPrefix}${this.#idCount++}`;
+    const count = this.#idCount++ % IDS_PER_PREFIX;
+    if (count === 0) this.#idPrefix = Buffer.from(this.#options.random.id128(), 'hex').toString('base64url', 4);
+    return `${this.#idPrefix}${count}`;
   }
 
   /**
@@ -297,12 +305,6 @@ function settleOperation(id: string, storedSeq: bigint | undefined): Operation<S
     return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
   };
   return { count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true }, read };
-}
-
-/** A failed settle does not fail a write whose record is committed. The reservation expires by itself. */
-function asUnknown(error: unknown): SettleOutcome {
-  if (!(error instanceof SeqError)) throw error;
-  return 'unknown';
 }
 
 /**

@@ -153,6 +153,7 @@ const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']
 const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', 'floor', ...CALL_KEYS]);
 const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', ...CALL_KEYS]);
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
+const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
 const WATCH_KEYS: ReadonlySet<string> = new Set(['signal', 'onError']);
 
 /** Validates the options and fills in defaults. Throws INVALID_ARGUMENT with the offending value and the rule. */
@@ -257,9 +258,15 @@ export function parseCursor(value: unknown): bigint {
   return cursor;
 }
 
-/** Throws INVALID_ARGUMENT unless the options of a follow or a watch are as documented. */
+/** Throws INVALID_ARGUMENT unless the options of a follow are as documented. */
+export function checkFollowOptions(options: FollowOptions): void {
+  checkObject(options, 'options of follow', FOLLOW_KEYS);
+  checkSignal(options.signal);
+}
+
+/** Throws INVALID_ARGUMENT unless the options of a watch are as documented. */
 export function checkWatchOptions(options: FollowOptions & { readonly onError?: unknown }): void {
-  checkObject(options, 'options', WATCH_KEYS);
+  checkObject(options, 'options of watch', WATCH_KEYS);
   checkSignal(options.signal);
   if (options.onError !== undefined) checkFunction(options.onError, 'onError');
 }

@@ -3,7 +3,15 @@ import type { Clock, Instant } from '../base/clock.js';
 import type { SeqError } from '../base/errors.js';
 import { LeaseWait } from '../model/lease.js';
 import { abortedError, closedError } from './errors.js';
-import { type CallOptions, checkWatchOptions, type FollowOptions, parseCursor, type SeqLike, type StableQuery } from './options.js';
+import {
+  type CallOptions,
+  checkFollowOptions,
+  checkWatchOptions,
+  type FollowOptions,
+  parseCursor,
+  type SeqLike,
+  type StableQuery,
+} from './options.js';
 import type { Target } from './routing/table.js';
 import type { Stability } from './transport/attempt.js';
 import type { Subscriber, Subscriptions } from './transport/watch.js';
@@ -109,7 +117,7 @@ export class Reader {
   /** Starts at the first next(), so that an unused iterator holds nothing. A generator could not return mid-wait. */
   follow(target: Target, after: SeqLike, options: FollowOptions): AsyncIterableIterator<StableRange> {
     const counters = [{ counter: target, after: parseCursor(after) }];
-    checkWatchOptions(options);
+    checkFollowOptions(options);
     let watch: Watch<Target> | undefined;
     let hasReturned = false;
     const iterator: AsyncIterableIterator<StableRange> = {

@@ -283,7 +283,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     rule: 'the time counts from the first send',
     file: 'client/counter.ts',
     from: 'longestMs(askedAt, clock.now())',
-    to: 'longestMs(grantedAt, clock.now())',
+    to: 'longestMs(askedAt, clock.now()) - (lastsMs - leftMs)',
     test: ['client/counter.test.ts', 'counts the time from the first send'],
   }),
   mutant('client-write-trusts-one-clock', {
@@ -324,8 +324,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-write-reuses-its-id', {
     rule: 'every round has an id of its own',
     file: 'client/counter.ts',
-    from: 'this.#idCount++',
-    to: 'this.#idCount',
+    from: 'this.#idPrefix}${count',
+    to: 'this.#idPrefix',
     test: ['client/counter.test.ts', 'keeps its id for retries'],
   }),
   mutant('client-write-repeat-is-checked', {
