@@ -2,11 +2,15 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { openDevCluster } from '../cli/cluster.js';
 import { PROGRAM } from '../jepsen/node-process.js';
+import { until } from '../jepsen/until.js';
+import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
 import { type Released, releasedOrSkip } from './released.js';
+import { Seqctl } from './seqctl.js';
 
 const UIDS = [0n, 42n, 4_294_967_295n];
 const CALLS = 20;
@@ -37,5 +41,22 @@ describe('the data folder of the dev cluster', function () {
     const first = numbers[0]!;
     expect(numbers).to.deep.equal(numbers.map((_, call) => first.map((seq) => seq + BigInt(call))));
     figure(this, `${UIDS.length} counters over ${numbers.length / CALLS} starts, 0 jumps`);
+  });
+
+  it('gets keys by itself once its level has risen', async () => {
+    const folder = join(parent, 'keys');
+    const flags = ['--stores', '1', '--allocs', '1'];
+    await (await openDevCluster(folder, { program: released.main, flags })).stop();
+    const cluster = await openDevCluster(folder, { flags });
+    try {
+      const seqctl = await Seqctl.of(projectRoot);
+      expect(await seqctl.ok('seq next --key invoice-2026', cluster.address).catch(messageOf)).to.include('seqctl keys enable');
+      await seqctl.ok('cluster level raise --yes', cluster.address);
+      await until('keys are enabled', 30_000, async () => (await seqctl.ok('keys show', cluster.address))['state'] === 'enabled' || undefined);
+      await using client = await SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
+      expect(await client.key('invoice-2026').next()).to.equal(1n);
+    } finally {
+      await cluster.stop();
+    }
   });
 });

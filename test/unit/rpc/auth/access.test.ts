@@ -95,6 +95,9 @@ describe('access rules', () => {
           'DrainAlloc',
           'RemoveAlloc',
           'SetSets',
+          'EnableKeys',
+          'RetireKeys',
+          'RaiseWriteTimeout',
           'HoldLevel',
           'RaiseLevel',
         ])
