@@ -48,6 +48,8 @@ const NODE = {
   uptimeMs: 'number?',
   error: 'text?',
 };
+const NODE_ROW = { ...NODE, adminAddress: 'text?', uptime: 'text?', share: 'number?', numbersPerSecond: 'number?' };
+const OWNED_RANGE = { sectionCount: 'number', alloc: 'text', isServed: 'boolean' };
 const ENDPOINT = {
   endpoint: 'text',
   health: 'text',
@@ -161,8 +163,29 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     routingVersion: VERSION,
     nodes: [NODE],
     unassignedCount: 'number?',
+    expiredCount: 'number?',
     'pause?': { reason: 'text', since: 'time?' },
     'next?': { command: 'text', why: 'text' },
+  },
+  Overview: {
+    clusterId: 'text',
+    health: 'text',
+    problems: ['text'],
+    'next?': { command: 'text', why: 'text' },
+    scope: 'text',
+    atUnixMs: 'number',
+    refreshMs: 'number',
+    summary: 'text',
+    routingVersion: 'uint64',
+    geometry: GEOMETRY,
+    uidRanges: [OWNED_RANGE],
+    keyRanges: [OWNED_RANGE],
+    unservedShare: 'number',
+    traffic: { numbersPerSecond: 'number?', raisesPerSecond: 'number?', latencyP99Ms: 'number?', stableLagMs: 'number?' },
+    stores: [NODE_ROW],
+    allocs: [NODE_ROW],
+    checks: [{ title: 'text', value: 'text', verdict: 'text', details: ['text'], runbook: 'text' }],
+    decisions: [{ atUnixMs: 'number', kind: 'text', reason: 'text', sectionCount: 'number' }],
   },
   ClusterVersion: { version: 'text', isSkewed: 'boolean', nodes: [{ name: 'text', role: 'text', version: 'text' }], silent: ['text'] },
   ClusterLevel: {
@@ -255,6 +278,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     term: 'uint64',
     heldBackBy: 'text',
     unassignedCount: 'number',
+    expiredCount: 'number?',
     movingCount: 'number',
     policy: POLICY,
     lease: COMMITTED_LEASE,

@@ -77,6 +77,7 @@ const STEPS: readonly Step[] = [
   { line: 'seq next invoice-2026', codes: [2], says: 'use --key' },
   { line: 'seq next 18446744073709551615', codes: [2], says: 'uid must be in' },
   { line: 'cluster status', kind: 'ClusterStatus' },
+  { line: 'top --once', kind: 'Overview' },
   { line: 'cluster info', kind: 'ClusterInfo' },
   { line: 'cluster version', kind: 'ClusterVersion' },
   { line: 'cluster level', kind: 'ClusterLevel' },

@@ -3,6 +3,7 @@ import { ARBITER_MUTANTS } from './arbiter-mutants.js';
 import { BASE_MUTANTS } from './base-mutants.js';
 import { CLI_MUTANTS } from './cli-mutants.js';
 import { CLIENT_MUTANTS } from './client-mutants.js';
+import { CONSOLE_MUTANTS } from './console-mutants.js';
 import { DAEMON_MUTANTS } from './daemon-mutants.js';
 import { GATEWAY_MUTANTS } from './gateway-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
@@ -20,6 +21,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BASE_MUTANTS,
   ...CLI_MUTANTS,
   ...CLIENT_MUTANTS,
+  ...CONSOLE_MUTANTS,
   ...DAEMON_MUTANTS,
   ...GATEWAY_MUTANTS,
   ...MODEL_MUTANTS,

@@ -108,7 +108,7 @@ describe('program', function () {
     [['arbiter', 'history', '--limit', '0'], '--limit must be at least 1, got 0'],
     [['arbiter', 'history', '--limit', 'all'], "--limit must be a whole number, got 'all'"],
     [['policy', 'set'], 'policy set needs one of --placement, --standby, --moves, --silent-share, got none'],
-    [['lease', 'set', '--dry-run'], 'lease set needs one of --lease, --drift, --margin to try, got none'],
+    [['lease', 'set', '--dry-run'], 'lease set needs one of --lease, --drift, --margin, --write-timeout to try, got none'],
     [['alloc', 'drain', 'a b'], "got 'a b'"],
     [['alloc', 'remove'], 'Not enough'],
     [['set', 'add', 'west'], 'Missing required argument: seeds'],
@@ -128,7 +128,7 @@ describe('program', function () {
     [['seq', 'next', '42', '43'], 'Unknown argument: 43'],
     [
       ['seq', 'next', '42', '--fast'],
-      'unknown flag --fast; there are --key, --count, --endpoints, --timeout, --context, --ca, --cert, --key, --token-file, --output',
+      'unknown flag --fast; there are --key, --count, --endpoints, --timeout, --context, --ca, --cert, --token-file, --tls-key, --output',
     ],
     [['seq', 'next', '42', '--endpoint=a:1'], "unknown flag --endpoint; did you mean --endpoints?\nsee 'seqctl seq next --help'"],
     [['bench', '--rat', '5', '--yes'], 'unknown flag --rat; did you mean --rate?'],
