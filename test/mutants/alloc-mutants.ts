@@ -680,11 +680,11 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'false',
     test: ['alloc/api/keys.test.ts', 'are not repaired'],
   }),
-  mutant('owner-key-loses-bom', {
+  mutant('owner-key-normalised', {
     rule: 'a key is its bytes in every method',
     file: 'rpc/codec/seq-service.ts',
-    from: 'new ExactReader(bytes)',
-    to: 'bytes',
+    from: '.toString()',
+    to: '.toString().normalize()',
     test: ['alloc/api/keys.test.ts', 'byte for byte'],
   }),
   mutant('owner-key-counted-for-uid', {
@@ -817,7 +817,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'a writer has the timeout that came with its number',
     file: 'alloc/readers/stability.ts',
     from: 'reservation.leftMsAt(now) >= 0',
-    to: 'this.#open.has(reservation)',
+    to: 'reservation.track !== undefined',
     test: ['alloc/api/readers.test.ts', 'is late after the timeout'],
   }),
   mutant('owner-verdict-by-one-clock', {

@@ -12,7 +12,7 @@ import { type Cost, quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { alarmsToWire, callerVersionFromWire, disarm, setMapToWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
 import { asIs } from '../../rpc/codec/protobuf.js';
-import { encodeBatch, nextManyCall, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import { encodeBatch, nextManyCall, type WatchServerStream, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
 import {
   AdminServiceService,
   type AllocStatus,
@@ -59,7 +59,7 @@ import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
 import { FrameServer, NO_ROUTING_UPDATE, parseReservationId, type RoutingUpdate, routingUpdateFor } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
 import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
-import { parseAfter, Watchers, type WatchServerStream, WatchStream } from './watch.js';
+import { parseAfter, Watchers, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */
 const SECTIONS_SHOWN_MAX = 100;

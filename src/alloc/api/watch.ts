@@ -1,11 +1,11 @@
-import type { ServerDuplexStream } from '@grpc/grpc-js';
 import { type Clock, every, type Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
-import type { WatchCountersRequest, WatchCountersResponse, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
+import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
+import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX, WATCHES_PER_STREAM_MAX } from '../../rpc/limits.js';
 import type { Handlers } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
@@ -153,8 +153,6 @@ export class Watchers {
     }
   }
 }
-
-export type WatchServerStream = ServerDuplexStream<WatchCountersRequest | SeqError, WatchCountersResponse>;
 
 interface WatchStreamOptions {
   readonly node: AllocNode;

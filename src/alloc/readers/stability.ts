@@ -14,12 +14,18 @@ export const TRACK_IDLE_MS = 60_000;
 /** Tracked counters that one tick inspects, well under a millisecond of work. */
 const TRACKS_PER_TICK = 1_000;
 
+/** The chains of the hash table of reservations. With random ids a full table has two reservations in each. */
+const CHAIN_COUNT = 2 ** 16;
+const FNV_PRIME = 0x0100_0193;
+
 /** Reaching a limit never fails a call. It only makes readers wait for the write timeout. */
 export const STABILITY_LIMITS = {
   /** Open reservations of one counter. At the limit all are forgotten, and the counter is held for the timeout. */
   openPerCounterMax: 4_096,
   /** Open reservations of all counters. A further one is treated as a plain number. */
   openMax: 100_000,
+  /** Reservations with the same hash. A further one is treated as a plain number, so that lookups stay short. */
+  chainMax: 32,
   /** Settled reservations that are remembered for repeated calls. As many expired ones are remembered too. */
   endedMax: 16_384,
   /** Counters tracked for readers. Further counters are answered from their stamps alone. */
@@ -28,7 +34,7 @@ export const STABILITY_LIMITS = {
   plainHoldsMax: 200_000,
 };
 
-export type StabilityLimits = Readonly<typeof STABILITY_LIMITS>;
+export type StabilityLimits = Partial<typeof STABILITY_LIMITS>;
 
 /** The counters of one section in one epoch. */
 type Source = Pick<SectionAllocator, 'section' | 'epoch' | 'isLost' | 'current'>;
@@ -67,24 +73,21 @@ export class StabilityTracker {
   readonly timeline = new Timeline();
   /** The bucket of each counter's last plain number, or a later one. FrameServer writes to it directly. */
   readonly stamps = new Uint32Array(STAMP_MASK + 1);
-  readonly #limits: StabilityLimits;
+  readonly #limits: typeof STABILITY_LIMITS;
   /** Keyed by addressOf(). A track without open reservations may be dropped at any time, because its stamp remains. */
   readonly #tracks = new Map<number, Track>();
   #sweepCursor = this.#tracks.values();
-  /** Open and recently ended reservations, keyed by nameOf(). */
-  readonly #reservations = new Map<string, Reservation>();
-  /** The open reservations with their counters, oldest first. */
-  readonly #open = new Map<Reservation, Track>();
-  readonly #settled: Ring<string>;
+  readonly #reservations = new ReservationTable();
+  readonly #settled: Ring<Reservation>;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
-  readonly #expired: Ring<string>;
+  readonly #expired: Ring<Reservation>;
   #plainHoldCount = 0;
   readonly #counts = { reservedCount: 0, expiredCount: 0, droppedCount: 0, settledCounts: { inTime: 0, late: 0, unknown: 0 } };
 
-  constructor(limits = STABILITY_LIMITS) {
-    this.#limits = limits;
-    this.#settled = new Ring(limits.endedMax);
-    this.#expired = new Ring(limits.endedMax);
+  constructor(limits: StabilityLimits = {}) {
+    this.#limits = { ...STABILITY_LIMITS, ...limits };
+    this.#settled = new Ring(this.#limits.endedMax);
+    this.#expired = new Ring(this.#limits.endedMax);
   }
 
   /** Call in the turn in which a counter moves without a reservation. */
@@ -99,22 +102,22 @@ export class StabilityTracker {
   reserve(source: Source, claim: Claim, now: Instant, take: () => bigint | undefined): Reserved | undefined {
     const { section, epoch } = source;
     const name = nameOf(section, claim);
-    const known = this.#reservations.get(name);
+    const known = this.#reservations.find(name);
     if (known !== undefined) {
-      const lastsMs = this.#open.has(known) ? Math.max(0, Math.floor(known.leftMsAt(now))) : 0;
+      const lastsMs = known.track === undefined ? 0 : Math.max(0, Math.floor(known.leftMsAt(now)));
       return { type: 'reserved', seq: known.seq, lastsMs, epoch };
     }
     const track = this.#observe(source, claim.slot);
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
-    if (seq !== undefined) this.#add(track, new Reservation({ name, seq, bucket: this.timeline.current, at: now, lastsMs }));
+    if (seq !== undefined) this.#add(track, new Reservation(name, { seq, bucket: this.timeline.current, at: now, lastsMs }));
     this.#dropIfUnused(track);
     return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
   }
 
   /** Ends a reservation. The first verdict is final. Read `now` AFTER the request has arrived. */
   settle({ section, epoch }: Source, claim: Claim, now: Instant): Settled {
-    const reservation = this.#reservations.get(nameOf(section, claim));
+    const reservation = this.#reservations.find(nameOf(section, claim));
     if (reservation === undefined) {
       this.#counts.settledCounts.unknown += 1;
       return { type: 'settled', outcome: 'unknown', seq: 0n, epoch };
@@ -164,9 +167,9 @@ export class StabilityTracker {
   }
 
   statsAt(now: Instant): StabilityStats {
-    const [oldest] = this.#open.keys();
+    const { oldest, openCount } = this.#reservations;
     const lagMs = oldest === undefined ? 0 : now.monoMs - oldest.at.monoMs;
-    return { ...this.#counts, openCount: this.#open.size, lagMs, trackedCount: this.#tracks.size, writeTimeoutMs: this.timeline.writeTimeoutMs };
+    return { ...this.#counts, openCount, lagMs, trackedCount: this.#tracks.size, writeTimeoutMs: this.timeline.writeTimeoutMs };
   }
 
   /** Returns a counter's track, with a hold for the plain numbers that were handed out since it was last observed. */
@@ -201,10 +204,10 @@ export class StabilityTracker {
   }
 
   #expireReservations(): void {
-    for (const reservation of this.#open.keys()) {
-      if (!this.timeline.isExpired(reservation.bucket)) break;
+    const table = this.#reservations;
+    while (table.oldest !== undefined && this.timeline.isExpired(table.oldest.bucket)) {
       this.#counts.expiredCount += 1;
-      this.#end(reservation, this.#expired);
+      this.#end(table.oldest, this.#expired);
     }
   }
 
@@ -216,15 +219,14 @@ export class StabilityTracker {
   #add(track: Track, reservation: Reservation): void {
     this.#counts.reservedCount += 1;
     if (track.openCount >= this.#limits.openPerCounterMax) this.#collapse(track);
-    if (this.#open.size >= this.#limits.openMax) {
+    if (this.#reservations.openCount >= this.#limits.openMax || this.#reservations.lengthOf(reservation.chain) >= this.#limits.chainMax) {
       this.#counts.droppedCount += 1;
       return this.stamp(track.source.section, track.slot);
     }
     track.append(reservation);
     track.openCount += 1;
     track.latest = reservation.seq;
-    this.#open.set(reservation, track);
-    this.#reservations.set(reservation.name, reservation);
+    this.#reservations.open(reservation, track);
   }
 
   /** Replaces all holds of a counter by one that keeps it where it is for the write timeout. */
@@ -237,12 +239,12 @@ export class StabilityTracker {
   }
 
   /** Ends a reservation if it is still open, and remembers it in `recent`. */
-  #end(reservation: Reservation, recent: Ring<string>): void {
-    const track = this.#open.get(reservation);
+  #end(reservation: Reservation, recent: Ring<Reservation>): void {
+    const { track } = reservation;
     if (track === undefined) return;
     this.#remove(track, reservation);
     this.#dropIfUnused(track);
-    const displaced = recent.push(reservation.name);
+    const displaced = recent.push(reservation);
     if (displaced !== undefined) this.#reservations.delete(displaced);
   }
 
@@ -257,7 +259,7 @@ export class StabilityTracker {
 
   #clear(track: Track): void {
     for (let hold = track.first; hold !== undefined; hold = track.first) {
-      if (hold instanceof Reservation) this.#reservations.delete(hold.name);
+      if (hold instanceof Reservation) this.#reservations.delete(hold);
       this.#remove(track, hold);
     }
   }
@@ -266,7 +268,7 @@ export class StabilityTracker {
     track.unlink(hold);
     if (hold instanceof Reservation) {
       track.openCount -= 1;
-      this.#open.delete(hold);
+      this.#reservations.close(hold);
     } else this.#plainHoldCount -= 1;
   }
 }
@@ -276,8 +278,16 @@ export function addressOf({ section, slot }: CounterLocation): number {
   return section * UIDS_PER_SECTION_MAX + slot;
 }
 
-function nameOf(section: SectionId, { slot, id }: Claim): string {
-  return `${section} ${slot} ${id}`;
+/** Identifies a reservation within its set. */
+interface Name extends Claim, CounterLocation {
+  /** The FNV-1a hash of the other fields, below CHAIN_COUNT. */
+  readonly chain: number;
+}
+
+function nameOf(section: SectionId, { slot, id }: Claim): Name {
+  let hash = Math.imul(Math.imul(section, STAMP_STRIDE) + slot, FNV_PRIME);
+  for (let at = 0; at < id.length; at++) hash = Math.imul(hash ^ id.charCodeAt(at), FNV_PRIME);
+  return { section, slot, id, chain: (hash ^ (hash >>> 16)) & (CHAIN_COUNT - 1) };
 }
 
 function stampIndexOf(section: SectionId, slot: Slot): number {
@@ -298,18 +308,29 @@ class Hold {
 }
 
 /** A hold for one number, which its writer can end early. */
-class Reservation extends Hold {
-  readonly name: string;
+class Reservation extends Hold implements Name {
+  readonly section: SectionId;
+  readonly slot: Slot;
+  readonly id: string;
+  readonly chain: number;
   readonly seq: bigint;
   readonly at: Instant;
   /** The write timeout that came with the number. Readers rely on it, so a later table does not prolong it. */
   readonly lastsMs: number;
   /** `undefined` until the writer settles. */
   outcome: 'inTime' | 'late' | undefined;
+  /** Set while the reservation is open. ReservationTable owns this field and the following ones. */
+  track: Track | undefined;
+  older: Reservation | undefined;
+  newer: Reservation | undefined;
+  nextInChain: Reservation | undefined;
 
-  constructor({ name, seq, bucket, at, lastsMs }: Pick<Reservation, 'name' | 'seq' | 'bucket' | 'at' | 'lastsMs'>) {
+  constructor(name: Name, { seq, bucket, at, lastsMs }: Pick<Reservation, 'seq' | 'bucket' | 'at' | 'lastsMs'>) {
     super(seq - 1n, bucket);
-    this.name = name;
+    this.section = name.section;
+    this.slot = name.slot;
+    this.id = name.id;
+    this.chain = name.chain;
     this.seq = seq;
     this.at = at;
     this.lastsMs = lastsMs;
@@ -318,6 +339,63 @@ class Reservation extends Hold {
   /** The writer's remaining time, which is negative as soon as ANY clock says that it is over. */
   leftMsAt(now: Instant): number {
     return this.lastsMs - longestMs(this.at, now);
+  }
+}
+
+/**
+ * Finds open and recently ended reservations by name, and lists the open ones by age. The links are in the reservations
+ * themselves, because Maps with string keys would be most of the cost of a write.
+ */
+class ReservationTable {
+  openCount = 0;
+  oldest: Reservation | undefined;
+  #newest: Reservation | undefined;
+  /** Empty until the first reservation. */
+  readonly #chains: (Reservation | undefined)[] = [];
+
+  find({ section, slot, id, chain }: Name): Reservation | undefined {
+    let found = this.#chains[chain];
+    while (found !== undefined && (found.slot !== slot || found.section !== section || found.id !== id)) found = found.nextInChain;
+    return found;
+  }
+
+  lengthOf(chain: number): number {
+    let length = 0;
+    for (let link = this.#chains[chain]; link !== undefined; link = link.nextInChain) length += 1;
+    return length;
+  }
+
+  open(reservation: Reservation, track: Track): void {
+    if (this.#chains.length === 0) this.#chains.length = CHAIN_COUNT;
+    reservation.nextInChain = this.#chains[reservation.chain];
+    this.#chains[reservation.chain] = reservation;
+    reservation.track = track;
+    reservation.older = this.#newest;
+    if (this.#newest === undefined) this.oldest = reservation;
+    else this.#newest.newer = reservation;
+    this.#newest = reservation;
+    this.openCount += 1;
+  }
+
+  /** A closed reservation can be found until it is deleted. */
+  close(reservation: Reservation): void {
+    const { older, newer } = reservation;
+    if (older === undefined) this.oldest = newer;
+    else older.newer = newer;
+    if (newer === undefined) this.#newest = older;
+    else newer.older = older;
+    reservation.track = undefined;
+    reservation.older = undefined;
+    reservation.newer = undefined;
+    this.openCount -= 1;
+  }
+
+  delete(reservation: Reservation): void {
+    const { chain, nextInChain } = reservation;
+    if (this.#chains[chain] === reservation) this.#chains[chain] = nextInChain;
+    for (let link = this.#chains[chain]; link !== undefined; link = link.nextInChain) {
+      if (link.nextInChain === reservation) link.nextInChain = nextInChain;
+    }
   }
 }
 

@@ -1,11 +1,13 @@
 import { isUtf8 } from 'node:buffer';
 import { BinaryReader } from '@bufbuild/protobuf/wire';
-import type { MethodDefinition } from '@grpc/grpc-js';
+import type { MethodDefinition, ServerDuplexStream } from '@grpc/grpc-js';
 import { SeqError } from '../../base/errors.js';
 import { RoutingTable } from '../gen/seqsvr/v1/common.js';
-import { NextManyRequest, NextManyResponse, SeqServiceService } from '../gen/seqsvr/v1/seq.js';
+import { NextManyRequest, NextManyResponse, SeqServiceService, type WatchCountersRequest, type WatchCountersResponse } from '../gen/seqsvr/v1/seq.js';
 import { KEYS_REQUEST_BYTES_MAX, UIDS_PER_REQUEST_MAX } from '../limits.js';
 import { asIs, CONTINUATION_BIT, nested, WireWriter } from './protobuf.js';
+
+export type WatchServerStream = ServerDuplexStream<WatchCountersRequest | SeqError, WatchCountersResponse>;
 
 /** A uid or floor takes at most ten bytes plus a tag. The remainder is for the versions. */
 const BATCH_BYTES_MAX = UIDS_PER_REQUEST_MAX * 2 * 11 + 256;
@@ -26,9 +28,8 @@ export const nextManyCall = {
 };
 
 /**
- * Adapts a method whose request has keys or reservation ids for servers. The default decoder replaces ill-formed UTF-8
- * and drops a byte order mark, which would give a key another counter than it has in a frame. This one keeps every
- * byte, and delivers an invalid request as a SeqError.
+ * Adapts a method whose request has keys or reservation ids for servers. The default decoder replaces ill-formed UTF-8,
+ * which would silently turn it into another key. This one delivers an invalid request as a SeqError.
  */
 export function withExactText<Call, Request>(call: Call, type: { decode(reader: BinaryReader): Request }) {
   const requestDeserialize = (bytes: Buffer): Request | SeqError => {

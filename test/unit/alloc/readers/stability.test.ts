@@ -38,6 +38,16 @@ describe('StabilityTracker', () => {
     expect([0, 1, 2, 1, 0].map((slot) => owner.settle(slot, 'a'))).to.deep.equal(['inTime', 'inTime', 'inTime', 'inTime', 'unknown']);
   });
 
+  it('tells apart reservations with the same hash, and bounds their number', () => {
+    const ids = Array.from({ length: 4_000 }, (_, at) => `write ${at * 7_919}`);
+    const [owner, bounded] = [new Owner({ endedMax: 100 }), new Owner({ chainMax: 1 })];
+    for (const id of ids) for (const each of [owner, bounded]) each.reserve(0, id);
+    expect(bounded.stats.droppedCount).to.be.within(20, 400);
+    ids.sort();
+    for (const inTimeCount of [ids.length, 100]) expect(ids.filter((id) => owner.settle(0, id) === 'inTime')).to.have.length(inTimeCount);
+    expect(owner.stable(0).stable).to.equal(4_000n);
+  });
+
   it('trails a steady flow of plain numbers by the timeout', () => {
     const owner = new Owner();
     for (let step = 0; step < 100; step++) {

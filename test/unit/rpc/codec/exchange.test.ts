@@ -293,7 +293,7 @@ function smallBuffer(values: readonly number[]): ColumnBuffer {
 
 function bigs(column: Column): bigint[] {
   return Array.from({ length: column.length }, (_, index) => {
-    expect(column.big(index)).to.equal(BigInt(column.high(index)) * 2n ** 32n + BigInt(column.low(index)));
+    if (column.big(index) !== BigInt(column.high(index)) * 2n ** 32n + BigInt(column.low(index))) expect.fail(`the parts of value ${index} differ`);
     return column.big(index);
   });
 }

@@ -10,6 +10,10 @@ describe('table codec', () => {
     allocs: [{ id: 'a', address: 'a:1', zone: '' }],
     stores: [],
     clusterId: '',
+    keys: undefined,
+    writeTimeoutMs: undefined,
+    driftPpm: undefined,
+    marginMs: undefined,
     formerClusterIds: [],
     runs: Array.from({ length: 300 }, (_, at) => ({ sectionCount: 1, alloc: at % 2, epoch: BigInt(at) })),
   };
