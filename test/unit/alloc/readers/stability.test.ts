@@ -236,7 +236,7 @@ class History {
 
   #pass(ms: number): void {
     this.#nowMs += ms;
-    if (this.#random.chance(0.8)) this.#owner.pass(ms * this.#rate);
+    if (this.#random.chance(0.75)) this.#owner.pass(ms * this.#rate);
     else if (this.#random.chance(0.8)) this.#owner.clock.stall(ms * this.#rate);
     else this.#owner.clock.suspend(ms * this.#rate);
   }
