@@ -1,0 +1,43 @@
+/** Conflicts after which a call gives up. */
+const ATTEMPTS_MAX = 100;
+
+/** Names a record. Its body is stored under its id beforehand, and counts only once the entry is in the feed. */
+export interface Entry {
+  readonly seq: bigint;
+  readonly id: string;
+}
+
+/** The mark and the entries of one counter. They are ONE item, because a condition covers only the item it writes. */
+export interface Feed {
+  readonly mark: bigint;
+  readonly entries: readonly Entry[];
+}
+
+/** One item in a store with compare-and-set, such as an object with an ETag. */
+export interface FeedItem<Version> {
+  /** A strongly consistent read. A missing item reads as mark 0 without entries. */
+  get(): Promise<{ readonly feed: Feed; readonly version: Version }>;
+  /** Writes only if the item still has that version, and returns whether it did. */
+  putIf(feed: Feed, version: Version): Promise<boolean>;
+}
+
+/** Adds an entry, once for each id. Returns false if a reader has passed its number: take a new one and try again. */
+export async function append<Version>(item: FeedItem<Version>, entry: Entry): Promise<boolean> {
+  const isIn = ({ entries }: Feed): boolean => entries.some(({ id }) => id === entry.id);
+  return isIn(await update(item, (feed) => (feed.mark < entry.seq && !isIn(feed) ? { ...feed, entries: [...feed.entries, entry] } : feed)));
+}
+
+/** Raises the mark and returns the entries in (after, upTo] in order. No entry can join that range afterwards. */
+export async function read<Version>(item: FeedItem<Version>, { after, upTo }: { readonly after: bigint; readonly upTo: bigint }): Promise<Entry[]> {
+  const { entries } = await update(item, (feed) => (feed.mark < upTo ? { ...feed, mark: upTo } : feed));
+  return entries.filter(({ seq }) => seq > after && seq <= upTo).sort((one, other) => Number(one.seq - other.seq));
+}
+
+async function update<Version>(item: FeedItem<Version>, change: (feed: Feed) => Feed): Promise<Feed> {
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    const { feed, version } = await item.get();
+    const changed = change(feed);
+    if (changed === feed || (await item.putIf(changed, version))) return changed;
+  }
+  throw new Error(`the feed was changed by another client during each of ${ATTEMPTS_MAX} attempts`);
+}

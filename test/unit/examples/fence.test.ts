@@ -1,0 +1,46 @@
+import { expect } from 'chai';
+import { append, type Feed, type FeedItem, read } from '../../../examples/fence/conditional-write.js';
+
+const ENTRY = { seq: 101n, id: 'a' };
+const RANGE = { after: 100n, upTo: 101n };
+
+describe('examples/fence as a conditional write', () => {
+  it('refuses a writer that a reader overtakes between its check and its write', async () => {
+    const item = memoryItem();
+    expect(await Promise.all([read(item, RANGE), append(item, ENTRY)])).to.deep.equal([[], false]);
+  });
+
+  it('loses that record if the write has no condition', async () => {
+    const item = memoryItem({ isConditional: false });
+    expect(await Promise.all([read(item, RANGE), append(item, ENTRY)])).to.deep.equal([[], true]);
+  });
+
+  it('shows a reader the record that overtakes its raise', async () => {
+    const item = memoryItem();
+    expect(await Promise.all([append(item, ENTRY), read(item, RANGE)])).to.deep.equal([true, [ENTRY]]);
+  });
+
+  it('never lowers the mark, and stores a retried record once', async () => {
+    const item = memoryItem();
+    await read(item, RANGE);
+    await read(item, { after: 0n, upTo: 5n });
+    const outcomes = [await append(item, ENTRY), await append(item, { seq: 102n, id: 'a' }), await append(item, { seq: 103n, id: 'a' })];
+    expect([outcomes, await read(item, { after: 0n, upTo: 200n })]).to.deep.equal([[false, true, true], [{ seq: 102n, id: 'a' }]]);
+  });
+
+  it('gives up on endless conflicts', async () => {
+    expect(await append({ ...memoryItem(), putIf: async () => false }, ENTRY).catch(String)).to.include('100 attempts');
+  });
+});
+
+function memoryItem({ isConditional = true } = {}): FeedItem<number> {
+  let stored: { feed: Feed; version: number } = { feed: { mark: 0n, entries: [] }, version: 0 };
+  return {
+    get: async () => stored,
+    putIf: async (feed, version) => {
+      if (isConditional && version !== stored.version) return false;
+      stored = { feed, version: stored.version + 1 };
+      return true;
+    },
+  };
+}
