@@ -1,14 +1,16 @@
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
-import { type Distance, HotCounters, SlotWords } from './hot-counters.js';
+import { type Distance, HotCounters, SlotWords, SPARSE_COUNT_MAX } from './hot-counters.js';
 import {
   type CounterPage,
   type CounterVisitor,
+  decodeDense,
   decodePage,
   digestOf,
   encodePage,
   hashPage,
+  hasMoreVarints,
   isSparsePage,
   KEY_PAGES,
   NARROW_MAX,
@@ -16,8 +18,6 @@ import {
   SLOTS_PER_PAGE,
   UID_PAGES,
 } from './page.js';
-
-export type { HotCounters };
 
 /** The largest step of one advance. It equals the largest step of one raise. */
 export const ADVANCE_MAX = 2n ** 40n;
@@ -206,7 +206,8 @@ export class SectionCounters {
   /** Encodes the current state of a touched page. */
   copyPage(page: number): CounterPage {
     assert(this.#isTouched(page), 'only a touched page is copied');
-    const bytes = this.#encoded?.get(page) ?? encodePage({ forEach: (visit) => this.#visitPage(page, visit) }, this.#format);
+    const bytes =
+      this.#encoded?.get(page) ?? encodePage(this.#denseWordsOf(page) ?? { forEach: (visit) => this.#visitPage(page, visit) }, this.#format);
     // The hash is kept until the next write, so that sealing after a copy hashes only what changed meanwhile.
     const hash = this.#cachedHashOf(page) ?? hashPage(bytes);
     this.#cacheHash(page, hash);
@@ -243,6 +244,11 @@ export class SectionCounters {
   #isTouched(page: number): boolean {
     for (let at = this.#startOf(page), end = this.#startOf(page + 1); at < end; at++) if (this.hot.isTouched(at)) return true;
     return this.#encoded?.has(page) ?? false;
+  }
+
+  /** Returns the distances of a page that is exactly one dense memory page of 4-byte counters. */
+  #denseWordsOf(page: number): Uint32Array | undefined {
+    return this.isKeySection || this.hot.isWide(page) ? undefined : this.hot.densePage(page);
   }
 
   #visitPage(page: number, visit: CounterVisitor): void {
@@ -302,6 +308,9 @@ export class SectionCounters {
   }
 
   #decode(page: number, bytes: Uint8Array): void {
+    if (!this.isKeySection && hasMoreVarints(bytes, SPARSE_COUNT_MAX)) this.hot.reserveDense(page);
+    const words = this.#denseWordsOf(page);
+    if (words !== undefined && decodeDense(bytes, words)) return;
     const firstSlot = page * this.#format.slotsPerPage;
     // An empty page is part of the digest, so it must stay touched.
     if (bytes.length === 0) this.hot.set(firstSlot, 0);

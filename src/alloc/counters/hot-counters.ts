@@ -14,10 +14,10 @@ const SPARSE = 2;
 const WIDE = 4;
 /** The page was not written since it was hashed. */
 const HASHED = 8;
-const KIND = DENSE | SPARSE | WIDE;
+const FLAGS = DENSE | SPARSE | WIDE | HASHED;
 
 /** A sparse page with more slots becomes dense, at 32 bytes for each slot in use. It bounds a search to 7 steps. */
-const SPARSE_COUNT_MAX = 127;
+export const SPARSE_COUNT_MAX = 127;
 const GROWTH_FACTOR = 1.5;
 /** A buffer whose pages fill 1/4 of its full size grows to full size, because outgrown buffers fragment the heap. */
 const FULL_SIZE_DIVISOR = 4;
@@ -84,6 +84,17 @@ export class SlotWords {
       const end = from + 2 * (words[from] ?? 0);
       for (let at = from + 1; at < end; at += 2) visit(words[at] ?? 0, words[at + 1] ?? 0);
     }
+  }
+
+  /** Returns the words of a page if it is dense. The view is valid until another page is written. */
+  densePage(page: number): Uint32Array | undefined {
+    const entry = this.entryOf(page);
+    return (entry & DENSE) === 0 ? undefined : this.words.subarray(entry >>> FLAG_BITS, (entry >>> FLAG_BITS) + SLOTS_PER_PAGE);
+  }
+
+  /** Makes an untouched page dense at once, for a caller that is about to fill it. */
+  reserveDense(page: number): void {
+    this.#growPage(page, SLOTS_PER_PAGE);
   }
 
   protected entryOf(page: number): number {
@@ -195,16 +206,31 @@ export class HotCounters extends SlotWords {
     // The unsigned shift makes a negative slot fail this bounds check too.
     if (slot >>> 0 >= this.uidCount) return -1;
     const { words } = this;
-    const page = slot >>> PAGE_BITS;
-    const entry = words[page] ?? 0;
-    const kind = entry & KIND;
-    if (kind !== DENSE && kind !== SPARSE) return -1;
-    const at = kind === DENSE ? (entry >>> FLAG_BITS) + (slot & SLOT_MASK) : indexOf(words, entry, slot);
-    const current = at < 0 ? 0 : (words[at] ?? 0);
-    const last = current + count;
-    if (current < floor || last > this.limit) return -1;
+    const entry = words[slot >>> PAGE_BITS] ?? 0;
+    if ((entry & FLAGS) !== DENSE) return this.takeBySearch(slot, count, floor);
+    const at = (entry >>> FLAG_BITS) + (slot & SLOT_MASK);
+    const last = this.admit(words[at] ?? 0, count, floor);
+    if (last >= 0) words[at] = last;
+    return last;
+  }
+
+  /** Serves sparse and hashed pages. It and admit() are not #private, which would add a check to every call. */
+  private takeBySearch(slot: Slot, count: number, floor: Distance): Distance {
+    const { words } = this;
+    const entry = words[slot >>> PAGE_BITS] ?? 0;
+    if (entry === 0 || (entry & WIDE) !== 0) return -1;
+    const at = indexOf(words, entry, slot);
+    const last = this.admit(at < 0 ? 0 : (words[at] ?? 0), count, floor);
+    if (last < 0) return -1;
     if (at < 0 || (entry & HASHED) !== 0) this.set(slot, last);
     else words[at] = last;
+    return last;
+  }
+
+  /** Accounts for a take and returns the distance that the caller must store, or -1 if the take is not allowed. */
+  private admit(current: Distance, count: number, floor: Distance): Distance {
+    const last = current + count;
+    if (current < floor || last > this.limit) return -1;
     if (last > this.top) {
       this.top = last;
       this.isTopAhead = true;

@@ -92,7 +92,7 @@ export class HandoffCoordinator {
   }
 
   /** Starts the handoffs of a newly adopted table. `epochOf` returns a section's epoch in that table. */
-  adopted({ incoming }: Assignment, epochOf: (section: SectionId) => Epoch): void {
+  adopted({ incoming }: Pick<Assignment, 'incoming'>, epochOf: (section: SectionId) => Epoch): void {
     this.sender.adopted(epochOf);
     const { sections } = this.#options;
     for (const section of sections.awaitedSections()) this.#begin(section);
