@@ -1,122 +1,81 @@
-import { strict as assert } from 'node:assert';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { SeqClient } from 'seqsvr/client';
+import type { Message, Range, Store } from './store.js';
 
-/** One message of one user. `seq` is the user's next number: it orders the messages and names the place of a device. */
-export interface Message {
-  readonly seq: bigint;
-  readonly text: string;
+const PAGE_SIZE = 100;
+const LONG_POLL_MS = 20_000;
+const PLAIN_POLL_EVERY_MS = 5;
+const SEQ_MAX = 2n ** 63n - 1n;
+
+/** What a device receives. It saves the messages and the cursor together. */
+export interface Page {
+  readonly messages: readonly Message[];
+  readonly cursor: bigint;
 }
 
-/** What the server keeps for one user. Invariant: messages lie in rising order of seq, and only the end ever grows. */
-export class Inbox {
-  readonly #messages: Message[] = [];
-
-  get messages(): readonly Message[] {
-    return this.#messages;
-  }
-
-  /** 0n: no message yet. */
-  get lastSeq(): bigint {
-    return this.#messages.at(-1)?.seq ?? 0n;
-  }
-
-  /** A message below the last one would never reach a device that has the last one already, so it must not get in. */
-  append(message: Message): void {
-    assert(message.seq > this.lastSeq, 'a message is stored after every message with a smaller seq');
-    this.#messages.push(message);
-  }
-
-  /** What a device that has everything up to `seq` misses, oldest first, at most `limit` messages. */
-  after(seq: bigint, limit: number): Message[] {
-    let low = 0;
-    let high = this.#messages.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.#messages[middle]?.seq ?? 0n) > seq) high = middle;
-      else low = middle + 1;
-    }
-    return this.#messages.slice(low, low + limit);
-  }
+/** The messages of one user. Any number of processes may send and read at once. */
+export interface Inbox {
+  /** Returns the message's number. After an error, send it again with the same id. */
+  send(message: Omit<Message, 'seq'>): Promise<bigint>;
+  /** Returns the next page, and waits a while if there is none. A new device begins after 0. */
+  sync(after: bigint, signal: AbortSignal): Promise<Page>;
+  /** Yields pages until the signal aborts. */
+  push(after: bigint, signal: AbortSignal): AsyncIterable<Page>;
 }
 
-/**
- * Puts messages into an inbox: a number first, then the message, one at a time for each user.
- *
- * One at a time is what keeps a reader from losing a message. If 102 could be stored while 101 is still on its way, a
- * device would sync up to 102, and 101 would land behind its back. The numbers come from the cluster in any case; this
- * queue only makes "take the number" and "store the message" one step. With several writers of one inbox, that step
- * belongs into the store's transaction.
- */
-export class Delivery {
-  readonly #inbox: Inbox;
-  readonly #next: () => Promise<bigint>;
-  #tail: Promise<unknown> = Promise.resolve();
-
-  /** `next`: the next number of the inbox's owner. */
-  constructor(options: { readonly inbox: Inbox; readonly next: () => Promise<bigint> }) {
-    this.#inbox = options.inbox;
-    this.#next = options.next;
-  }
-
-  /** Resolves once the message is stored. When it rejects, the message is not: the number, if one was taken, is a gap. */
-  send(text: string): Promise<Message> {
-    const sent = this.#tail.then(async () => {
-      const message = { seq: await this.#next(), text };
-      this.#inbox.append(message);
-      return message;
-    });
-    // A message that failed must not stop the ones behind it; its own sender hears of it.
-    this.#tail = sent.then(
-      () => undefined,
-      () => undefined,
-    );
-    return sent;
-  }
+interface InboxOptions {
+  readonly client: SeqClient;
+  readonly store: Store;
+  readonly uid: bigint;
 }
 
-/** One device of the user. All it has to remember for a sync is the highest number it holds. */
-export class Device {
-  readonly name: string;
-  readonly #messages: Message[] = [];
-  #syncCount = 0;
+/** The inbox that misses nothing. */
+export function inboxOf({ client, store, uid }: InboxOptions): Inbox {
+  const counter = client.uid(uid);
 
-  constructor(name: string) {
-    this.name = name;
+  async function read(range: Range): Promise<Page> {
+    const messages = await store.read(uid, { ...range, limit: PAGE_SIZE });
+    // A full page may have left messages out, so its cursor stops at its last one.
+    return { messages, cursor: messages[PAGE_SIZE - 1]?.seq ?? range.upTo };
   }
 
-  get messages(): readonly Message[] {
-    return this.#messages;
-  }
-
-  get lastSeq(): bigint {
-    return this.#messages.at(-1)?.seq ?? 0n;
-  }
-
-  get syncCount(): number {
-    return this.#syncCount;
-  }
-
-  /** Sends the highest number it has and takes what it misses, in pages. Returns how many messages came. */
-  sync(inbox: Inbox, pageSize: number): number {
-    this.#syncCount++;
-    let receivedCount = 0;
-    for (;;) {
-      const page = inbox.after(this.lastSeq, pageSize);
-      this.#messages.push(...page);
-      receivedCount += page.length;
-      if (page.length < pageSize) return receivedCount;
-    }
-  }
+  return {
+    send: (message) => counter.write((seq) => store.put(uid, { ...message, seq })),
+    async sync(after, signal) {
+      // Ask BEFORE reading.
+      const upTo = await counter.stable({ after, waitMs: LONG_POLL_MS, signal });
+      return read({ after, upTo });
+    },
+    async *push(after, signal) {
+      let cursor = after;
+      for await (const { upTo } of counter.follow(after, { signal })) {
+        while (cursor < upTo) {
+          const page = await read({ after: cursor, upTo });
+          cursor = page.cursor;
+          yield page;
+        }
+      }
+    },
+  };
 }
 
-/** What is wrong with a device that should hold exactly `sent`, in the order sent; empty when nothing is. */
-export function findProblems(device: Device, sent: readonly string[]): string[] {
-  const problems: string[] = [];
-  const held = device.messages;
-  if (held.length !== sent.length) problems.push(`${device.name} holds ${held.length} messages, ${sent.length} were sent`);
-  for (const [index, message] of held.entries()) {
-    const before = held[index - 1];
-    if (before !== undefined && message.seq <= before.seq) problems.push(`${device.name} holds ${message.seq} after ${before.seq}`);
-    if (message.text !== sent[index]) problems.push(`${device.name} holds '${message.text}' in place ${index}, '${sent[index]}' was sent`);
+/** The obvious inbox, which LOSES messages: if 102 is stored before 101, a cursor passes 101 for good. */
+export function plainInboxOf({ client, store, uid }: InboxOptions): Inbox {
+  async function sync(after: bigint): Promise<Page> {
+    await sleep(PLAIN_POLL_EVERY_MS);
+    const messages = await store.read(uid, { after, upTo: SEQ_MAX, limit: PAGE_SIZE });
+    return { messages, cursor: messages.at(-1)?.seq ?? after };
   }
-  return problems;
+
+  return {
+    async send(message) {
+      const seq = await client.next(uid);
+      await store.put(uid, { ...message, seq });
+      return seq;
+    },
+    sync,
+    async *push(after, signal) {
+      for (let page = await sync(after); !signal.aborted; page = await sync(page.cursor)) yield page;
+    },
+  };
 }

@@ -1,0 +1,53 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'chai';
+import { findProgram } from '../bench/rivals/find-program.js';
+import { startPostgresServer } from '../bench/rivals/systems/postgres.js';
+import { projectRoot } from '../project-root.js';
+import { type Ran, runProgram, TestCluster } from './cluster.js';
+
+const EXAMPLE = join(projectRoot, 'dist', 'examples', 'inbox-sync', 'main.js');
+
+describe('examples/inbox-sync on a real cluster', function () {
+  this.timeout(90_000);
+  let cluster: TestCluster;
+
+  before(async () => {
+    const geometry = { firstUid: 0, lastUid: 599, uidsPerSection: 100 };
+    cluster = await TestCluster.start({ stores: 1, allocs: 2, storeConfig: { geometry, keySlots: 0, writeTimeout: '1s' } });
+  });
+
+  after(() => cluster?.dispose());
+
+  it('loses messages with plain next, and says so', async () => {
+    const { code, stdout, stderr } = await run('--plain', '--uid', '1');
+    expect([code, /WRONG: .* misses number/.test(stdout)], stdout + stderr).to.deep.equal([1, true]);
+  });
+
+  it('delivers every message from PostgreSQL through kill -9 of a server', async function () {
+    const postgres = findProgram('postgres') ?? this.skip();
+    const folder = mkdtempSync(join(tmpdir(), 'seqsvr-inbox-'));
+    const { port, user, stop } = await startPostgresServer(postgres, folder);
+    try {
+      expectDelivered(await run('--uid', '2', '--postgres', `postgresql://${user}@127.0.0.1:${port}/postgres`));
+    } finally {
+      await stop();
+      rmSync(folder, { recursive: true, force: true });
+    }
+  });
+
+  it('delivers every message from the embedded store through kill -9 of a server and of the AllocSvr', async () => {
+    expectDelivered(await run('--kill', 'auto'));
+    expect(cluster.allocNames.filter((name) => cluster.isRunning(name))).to.have.length(1);
+  });
+
+  function run(...args: readonly string[]): Promise<Ran> {
+    return runProgram(EXAMPLE, ['--endpoints', cluster.endpoints.join(','), ...args]);
+  }
+});
+
+function expectDelivered({ code, stdout, stderr }: Ran): void {
+  expect([code, stderr], stdout).to.deep.equal([0, '']);
+  expect(stdout).to.include('phone (push): 300 messages\ntablet (long poll): 300 messages\nOK:');
+}
