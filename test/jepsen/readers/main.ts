@@ -1,0 +1,151 @@
+import { parseArgs } from 'node:util';
+import { stableAfterMsOf } from '../../../src/model/stable.js';
+import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../bench/metered-cluster.js';
+import type { TestCluster } from '../cluster.js';
+import { pause } from '../until.js';
+import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
+import { connect, COUNTER_COUNT, ownerOfFirst, startCluster } from './service.js';
+import { measureRollingRestart, measureTrail, quantileOf } from './trail.js';
+
+const USAGE = `Usage: npm run readers -- [options]
+
+Runs ${WRITER_COUNT} writer processes and ${READER_COUNT} readers on a real cluster through crashes, drains and pauses, and prints what
+readers miss and how far they trail. Exits with 1 if write() and follow() miss a record, or if the control misses none.
+
+  --records N             the least number of records in each load (default 100000)
+  --only PART,...         of load, control, trail, crash, restart, cost (default: all)
+  --write-timeout-ms N    the cluster's write timeout (default 1000)
+  --seconds N             the length of each timed measurement (default 20)
+  --seed N                for the writers' choices (default 1)`;
+const RESERVATION_COUNT = 50_000;
+const RATE_UID_COUNT = 10_000;
+
+interface Settings {
+  readonly recordCount: number;
+  readonly writeTimeoutMs: number;
+  readonly measureMs: number;
+  readonly seed: number;
+}
+
+/** Prints its figures, and returns whether the readers got what they should. */
+type Part = (settings: Settings) => Promise<boolean>;
+
+const PARTS: Readonly<Record<string, Part>> = {
+  load: onCluster(async (cluster, settings) => {
+    const result = await runLoad(cluster, { ...settings, isPlain: false, hasFaults: true });
+    console.log(`write and follow: ${showLoad(result)} (${[...new Set(result.faults)].join(', ')})`);
+    return result.missedCount === 0;
+  }),
+  control: onCluster(async (cluster, settings) => {
+    const result = await runLoad(cluster, { ...settings, isPlain: true, hasFaults: true });
+    console.log(`plain next: ${showLoad(result)}`);
+    return result.missedCount > 0;
+  }),
+  trail: onCluster(async (cluster, { measureMs }) => {
+    const rows = [
+      { name: `under load (${CALLER_COUNT} callers)`, callerCount: CALLER_COUNT, pauseMs: 0, goalMs: 100 },
+      { name: 'at one write a second for each counter', callerCount: COUNTER_COUNT, pauseMs: 1_000, goalMs: 5 },
+    ];
+    let missedCount = 0;
+    for (const row of rows) {
+      const trail = await measureTrail(cluster, { ...row, during: () => pause(measureMs) });
+      const figures = `stable trails by ${ms(trail.trailsMs, 0.99)}, current() takes ${ms(trail.currentsMs, 0.99)}`;
+      console.log(`${row.name}, p99 of ${trail.trailsMs.length}: ${figures} (goal: at most ${row.goalMs} ms more); ${trail.missedCount} missed`);
+      missedCount += trail.missedCount;
+    }
+    return missedCount === 0;
+  }),
+  crash: onCluster(async (cluster, settings) => {
+    await using client = await connect(cluster.endpoints);
+    const during = async (): Promise<void> => {
+      await pause(500);
+      await cluster.kill(await ownerOfFirst(client));
+      await client.current(0);
+      await pause(2 * settings.writeTimeoutMs);
+    };
+    const { trailsMs, writesMs, missedCount } = await measureTrail(cluster, { callerCount: COUNTER_COUNT, pauseMs: 10, during });
+    const goal = `the takeover, ${ms(writesMs, 1)}, and the stretched write timeout, ${stableAfterMsOf(settings)} ms`;
+    console.log(`after kill -9: stable trails by up to ${ms(trailsMs, 1)} (goal: at most ${goal}); ${missedCount} missed`);
+    return missedCount === 0;
+  }),
+  restart: onCluster(async (cluster) => {
+    const { silencesMs, writesMs, missedCount } = await measureRollingRestart(cluster);
+    console.log(`rolling restart: longest time without news ${ms(silencesMs, 1)}; ${missedCount} of ${writesMs.length} missed`);
+    return missedCount === 0;
+  }),
+  cost: measureCost,
+};
+
+function onCluster(run: (cluster: TestCluster, settings: Settings) => Promise<boolean>): Part {
+  return async (settings) => {
+    const cluster = await startCluster(settings.writeTimeoutMs);
+    let isGood = false;
+    try {
+      isGood = await run(cluster, settings);
+      return isGood;
+    } finally {
+      await cluster.dispose({ keep: !isGood });
+    }
+  };
+}
+
+async function measureCost({ measureMs }: Settings): Promise<boolean> {
+  // No reservation may expire while the memory is measured.
+  const cluster = await prepareMetered({ stores: 1, allocs: 1, storeConfig: { writeTimeout: '120s' } });
+  try {
+    await cluster.startAll();
+    await using client = await connect(cluster.endpoints);
+    const before = await memoryOf(cluster, 'alloc-1');
+    const ids: string[] = [];
+    const isReserved = (at: number): boolean => at < RESERVATION_COUNT;
+    await callWhile(isReserved, async (at) => {
+      ids[at] = (await client.uid(at).reserve()).id;
+    });
+    const eachBytes = ((await memoryOf(cluster, 'alloc-1')).usedBytes - before.usedBytes) / RESERVATION_COUNT;
+    await callWhile(isReserved, async (at) => {
+      if ((await client.uid(at).settle(ids[at]!)) !== 'inTime') throw new Error(`reservation ${at} was not open while it was measured`);
+    });
+    console.log(`an open reservation, alone on its counter: ${eachBytes.toFixed(0)} bytes of the AllocSvr`);
+    const writeRate = await rateOf((at) => client.uid(at % RATE_UID_COUNT).write(() => undefined), measureMs);
+    const nextRate = await rateOf((at) => client.next(at % RATE_UID_COUNT), measureMs);
+    console.log(`${CALLER_COUNT} callers: ${nextRate}/s next, ${writeRate}/s write, ${(writeRate / nextRate).toFixed(2)} x (goal: 0.3 x)`);
+    return true;
+  } finally {
+    await cluster.dispose();
+  }
+}
+
+function ms(valuesMs: readonly number[], share: number): string {
+  return `${quantileOf(valuesMs, share).toFixed(1)} ms`;
+}
+
+function refuse(message: string): never {
+  console.error(`${message}\n\n${USAGE}`);
+  process.exit(2);
+}
+
+async function main(): Promise<void> {
+  const { values } = parseArgs({
+    options: {
+      records: { type: 'string', default: '100000' },
+      only: { type: 'string', default: Object.keys(PARTS).join() },
+      'write-timeout-ms': { type: 'string', default: '1000' },
+      seconds: { type: 'string', default: '20' },
+      seed: { type: 'string', default: '1' },
+      help: { type: 'boolean', default: false },
+    },
+  });
+  if (values.help) return console.log(USAGE);
+  const whole = (flag: Exclude<keyof typeof values, 'help'>): number =>
+    /^[1-9]\d*$/.test(values[flag]) ? Number(values[flag]) : refuse(`--${flag} must be a positive whole number, got '${values[flag]}'`);
+  const settings = {
+    recordCount: whole('records'),
+    writeTimeoutMs: whole('write-timeout-ms'),
+    measureMs: 1000 * whole('seconds'),
+    seed: whole('seed'),
+  };
+  const parts = values.only.split(',').map((name) => PARTS[name] ?? refuse(`--only has no part called '${name}'`));
+  for (const part of parts) if (!(await part(settings))) process.exitCode = 1;
+}
+
+await main();

@@ -1,0 +1,103 @@
+import type { Counter } from '../../../src/client/client.js';
+import type { TestCluster } from '../cluster.js';
+import { pause, until } from '../until.js';
+import { connect, COUNTER_COUNT, counterAt, Reader, Table } from './service.js';
+
+const CATCH_UP_LIMIT_MS = 90_000;
+const CURRENT_EVERY_MS = 100;
+
+interface TrailOptions {
+  /** Callers that write, spread over the counters, and the pause of each between two writes. */
+  readonly callerCount: number;
+  readonly pauseMs: number;
+  /** An insert takes a random time up to this. By default it takes none. */
+  readonly insertMaxMs?: number;
+  /** The measurement lasts as long as this does. */
+  readonly during: () => Promise<unknown>;
+}
+
+export interface Trail {
+  /** For each record, the time from its insert until its reader had it. */
+  readonly trailsMs: number[];
+  readonly writesMs: number[];
+  readonly currentsMs: number[];
+  /** The times between two reads that brought a reader records. */
+  readonly silencesMs: number[];
+  missedCount: number;
+}
+
+/** Measures how far readers trail their writers. The readers have a client of their own. */
+export async function measureTrail(cluster: TestCluster, { callerCount, pauseMs, insertMaxMs = 0, during }: TrailOptions): Promise<Trail> {
+  await using writing = await connect(cluster.endpoints);
+  await using reading = await connect(cluster.endpoints);
+  const trail: Trail = { trailsMs: [], writesMs: [], currentsMs: [], silencesMs: [], missedCount: 0 };
+  const feeds = Array.from({ length: COUNTER_COUNT }, (_, at) => timedFeed(counterAt(writing, at), trail, insertMaxMs));
+  const done = new AbortController();
+  const following = feeds.map(({ reader }, at) => reader.follow(counterAt(reading, at), done.signal));
+  const catchUp = () => until('every reader catches up', CATCH_UP_LIMIT_MS, () => feeds.every(({ reader }) => reader.isCaughtUp) || undefined);
+  // A first record waits out whatever happened before.
+  await Promise.all(feeds.map(({ write }) => write()));
+  await catchUp();
+  trail.trailsMs.length = 0;
+
+  const over = new AbortController();
+  const repeat = async (call: () => Promise<unknown>, { everyMs, timesMs }: { everyMs: number; timesMs: number[] }): Promise<void> => {
+    await pause(Math.random() * everyMs);
+    while (!over.signal.aborted) {
+      if (everyMs > 0) await pause(everyMs);
+      const startMs = performance.now();
+      await call();
+      timesMs.push(performance.now() - startMs);
+    }
+  };
+  await Promise.all([
+    ...Array.from({ length: callerCount }, (_, at) => repeat(feeds[at % COUNTER_COUNT]!.write, { everyMs: pauseMs, timesMs: trail.writesMs })),
+    repeat(() => counterAt(writing, 0).current(), { everyMs: CURRENT_EVERY_MS, timesMs: trail.currentsMs }),
+    during().finally(() => over.abort()),
+  ]);
+  await catchUp();
+  done.abort();
+  await Promise.all(following);
+  trail.missedCount = feeds.reduce((sum, { reader }) => sum + reader.missed.length, 0);
+  return trail;
+}
+
+/** Restarts every node in turn, under writers that overtake each other. */
+export function measureRollingRestart(cluster: TestCluster): Promise<Trail> {
+  const during = async (): Promise<void> => {
+    for (const name of [...cluster.storeNames, ...cluster.allocNames]) {
+      await cluster.stop(name);
+      await cluster.startAll();
+    }
+  };
+  return measureTrail(cluster, { callerCount: 2 * COUNTER_COUNT, pauseMs: 20, during, insertMaxMs: 30 });
+}
+
+/** `share` is in (0, 1]. */
+export function quantileOf(values: readonly number[], share: number): number {
+  return Float64Array.from(values).sort()[Math.ceil(values.length * share) - 1] ?? Number.NaN;
+}
+
+function timedFeed(
+  counter: Counter,
+  { trailsMs, silencesMs }: Trail,
+  insertMaxMs: number,
+): { readonly reader: Reader; readonly write: () => Promise<void> } {
+  const table = new Table();
+  const insertedAtMs = new Map<number, number>();
+  let readCount = 0;
+  let readAtMs = 0;
+  const reader = new Reader(table, (seqs) => {
+    const nowMs = performance.now();
+    for (const seq of seqs) trailsMs.push(nowMs - insertedAtMs.get(seq)!);
+    // The first read precedes the measurement.
+    if (++readCount > 2) silencesMs.push(nowMs - readAtMs);
+    readAtMs = nowMs;
+  });
+  const insert = async (seq: bigint): Promise<void> => {
+    if (insertMaxMs > 0) await pause(Math.random() * insertMaxMs);
+    table.insert(Number(seq));
+    insertedAtMs.set(Number(seq), performance.now());
+  };
+  return { reader, write: async () => void table.owed.add(Number(await counter.write(insert))) };
+}
