@@ -237,6 +237,8 @@ export class LevelKeeper {
   #requireAllocsSeen(): void {
     const leftMs = (this.#leadsSinceMs ?? this.#clock.nowMs()) + ALLOC_SEEN_MS - this.#clock.nowMs();
     if (leftMs <= 0) return;
+    // An incarnation never changes its program, so there is nothing to wait for once all have reported the new level.
+    if (this.#port.allocs().every(({ incarnation }) => (this.#allocLevels.get(incarnation)?.knownLevel ?? 0) >= this.#knownLevel)) return;
     throw new SeqError('UNAVAILABLE', 'this store has just become the leader and has not heard from every AllocSvr yet', {
       definite: true,
       retryAfterMs: Math.ceil(leftMs),

@@ -74,12 +74,14 @@ describe('keys and readers beside the released program', function () {
     expect(await refusal('keys enable --yes')).to.include('alloc-1 runs 0.1.0, alloc-2 runs 0.1.0');
     await restart(cluster.allocNames);
     expect(await refusal('keys enable --yes')).to.include('seqctl cluster level raise');
-    for (const line of ['cluster level raise --yes', 'keys enable --yes', 'lease set --write-timeout 20s --yes'])
+    for (const line of ['cluster level raise --yes --timeout 30s', 'keys enable --yes', 'lease set --write-timeout 20s --yes'])
       await current.ok(line, cluster.storeEndpoints);
     await countKeys();
   });
 
   it('shows the released seqctl uids alone, and lets it move and rebalance', async () => {
+    // The AllocSvr that restarted last may not have its share yet.
+    await current.ok('section rebalance --yes', cluster.storeEndpoints);
     await current.ok('section move 12..267 --to alloc-1 --yes', cluster.storeEndpoints);
     for (const line of ['section move 0..11 --to alloc-1 --yes', 'section rebalance --yes', 'cluster status', 'arbiter status', 'route explain 1199'])
       await old.ok(line, cluster.storeEndpoints);

@@ -163,6 +163,9 @@ describe('the level of a cluster', () => {
     keeper.reconcile();
     const error = (await keeper.raise({ reason: '' }).catch((caught: unknown) => caught)) as SeqError;
     expect([error.code, error.definite, error.retryAfterMs]).to.deep.equal(['UNAVAILABLE', true, 10_000]);
+    keeper.admitAlloc(A, 1);
+    await keeper.raise({ reason: '' });
+    expect(level).to.equal(1);
   });
 
   it('refuses AllocSvrs that do not know it, with what to do', () => {
