@@ -71,8 +71,8 @@ export interface Counter {
    * stable(), then save `upTo` as the cursor. A new reader starts at 0. A range may hold no record, or very many.
    *
    * The iteration outlasts outages of any length. It ends with its signal, with `break`, or when the client is closed.
-   * It throws only errors that no retry can cure, such as INVALID_ARGUMENT and PERMISSION_DENIED, and RESOURCE_EXHAUSTED
-   * if the client already follows 100,000 counters.
+   * It throws only errors that no retry can cure, such as INVALID_ARGUMENT and PERMISSION_DENIED, and
+   * RESOURCE_EXHAUSTED if the client already follows 100,000 counters.
    */
   follow(after: SeqLike, options?: FollowOptions): AsyncIterableIterator<StableRange>;
 

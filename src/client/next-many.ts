@@ -11,7 +11,7 @@ const REQUESTS_MAX = 32;
 export type SendMany = (address: string, targets: Target[]) => Promise<(Seq | SeqError)[]>;
 
 /**
- * Allocates one number per counter, in rounds, until every item is settled or `scope` ends. Results are in input order. An
+ * Allocates one number per counter, in rounds, until every item is settled or `scope` ends. Results keep their order. An
  * item that fails, such as a uid outside the set, yields a SeqError. The whole call rejects only with ABORTED or
  * CLOSED. `firstRound` holds the results of an attempt already made on the fast path.
  */

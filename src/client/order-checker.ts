@@ -33,7 +33,7 @@ export interface MonotonicityViolation extends Given {
  */
 export class OrderChecker {
   readonly #uidCount: number;
-  /** The uid in each bucket, as two 32-bit halves. Stored separately because most answers miss and read nothing else. */
+  /** The uid in each bucket, as two 32-bit halves. Stored apart because most answers miss and read nothing else. */
   readonly #uids: Uint32Array;
   /** For each bucket, the number of answers for other uids since the last hit. */
   readonly #missCounts: Uint32Array;

@@ -32,7 +32,7 @@ export interface Watch<Counter> extends AsyncIterableIterator<StableRange & { re
   /** The number of watched counters. */
   readonly size: number;
   /**
-   * Watches a counter from the cursor `after`, which replaces its cursor if the same uid or key is watched already. Does
+   * Watches a counter from the cursor `after`, which replaces its cursor if the same uid or key is watched. Does
    * nothing once the watch has ended. Throws INVALID_ARGUMENT, or RESOURCE_EXHAUSTED above 100,000 counters per client.
    */
   add(counter: Counter, after: SeqLike): void;
@@ -164,7 +164,7 @@ export class Reader {
     return tracker;
   }
 
-  /** Waits until `start` finishes or `waitMs` has passed. `start` returns its clean-up. Rejects with ABORTED or CLOSED. */
+  /** Waits until `start` finishes, at most `waitMs`. `start` returns its clean-up. Rejects with ABORTED or CLOSED. */
   async #wait(
     { waitMs, others: { signal } }: StableQuery,
     start: (finish: () => void, fail: (error: SeqError) => void) => () => void,

@@ -28,8 +28,8 @@ export interface CallDependencies {
 }
 
 /**
- * Sends a call to the counter's owner, retrying and following redirects until it succeeds or times out. `send` makes one
- * attempt. Rejects with a SeqError other than NOT_OWNER. See retry() for `failed`.
+ * Sends a call to the counter's owner, retrying and following redirects until it succeeds or times out. `send` makes
+ * one attempt. Rejects with a SeqError other than NOT_OWNER. See retry() for `failed`.
  */
 export function callOwner<Value>(
   deps: CallDependencies,

@@ -56,7 +56,7 @@ export interface Ops {
   readonly isDone: boolean;
   /** Called when the operations starting at `from` are sent. Their outcome is unknown until an answer arrives. */
   sent(from: number): void;
-  /** Delivers the first number as 32-bit halves. For a count of 0 it is the last number, or a bound unless `isExact`. */
+  /** Delivers the first number as 32-bit halves. For count 0 it is the last number, or a bound unless `isExact`. */
   answered(index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void;
   failed(index: number, error: SeqError): void;
 }
@@ -267,7 +267,7 @@ export class SentFrame {
     this.#words = words;
   }
 
-  /** Settles the operations that the reply answers. Throws PROTOCOL at the first mismatch; earlier ones stay settled. */
+  /** Settles the operations that a reply answers. Throws PROTOCOL at the first mismatch; earlier ones stay settled. */
   settle(reply: OpsReply, validator: AnswerValidator): void {
     this.awaitsFirstReply = false;
     const { opCount, places, seqs, epoch, epochs } = reply;

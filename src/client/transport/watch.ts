@@ -192,8 +192,8 @@ interface OwnerFeedOptions {
 }
 
 /**
- * The subscriptions at one AllocSvr. They share a Watch stream, or are polled if the server refuses it, as release 0.1.0
- * does. A feed without subscribers has no timer, and its stream stays until the next heartbeat, for long polls to reuse.
+ * The subscriptions at one AllocSvr. They share a Watch stream, or are polled if the server refuses it, as release
+ * 0.1.0 does. An empty feed has no timer, and its stream stays until the next heartbeat, for long polls to reuse.
  */
 class OwnerFeed {
   readonly address: string;

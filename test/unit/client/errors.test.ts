@@ -1,6 +1,7 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { inspect } from 'node:util';
 import { expect } from 'chai';
 import { SeqClient, type SeqError } from '../../../src/client/client.js';
@@ -41,11 +42,14 @@ describe('a client at its start', () => {
   });
 
   it('does not keep the process alive with an idle stream', async () => {
-    const socketCount = (): number => process.getActiveResourcesInfo().filter((name) => name === 'TCPSocketWrap').length;
+    type Dialed = Socket & { readonly _handle: { hasRef(): boolean } };
+    const sockets: Dialed[] = [];
+    const onSocket = (message: unknown): void => void sockets.push((message as { socket: Dialed }).socket);
     await using server = await MemorySeqServer.start();
-    await using client = await SeqClient.connect({ endpoints: [server.address] });
-    const before = socketCount();
-    await client.next(1);
-    expect(socketCount()).to.be.at.most(before);
+    await using client = SeqClient.lazy({ endpoints: [server.address] });
+    subscribe('net.client.socket', onSocket);
+    await client.next(1).finally(() => unsubscribe('net.client.socket', onSocket));
+    const open = sockets.filter(({ destroyed, remotePort }) => !destroyed && server.address.endsWith(`:${remotePort}`));
+    expect(new Set(open.map(({ _handle }) => _handle.hasRef()))).to.deep.equal(new Set([false]));
   });
 });
