@@ -68,8 +68,8 @@ interface ReaderOptions {
 export class Reader {
   readonly #options: ReaderOptions;
   /**
-   * The counters whose owner did not know the stable number, least recently used first. Without this memory, a caller
-   * that polls with a short wait would never advance while owners keep changing, or with servers of release 0.1.0.
+   * The counters whose latest number was not stable yet, least recently used first. Without this memory, a caller that
+   * polls with a short wait would never advance while owners keep changing, hold a counter, or are of release 0.1.0.
    */
   readonly #trackers = new Map<Target, StableTracker>();
 
@@ -153,10 +153,10 @@ export class Reader {
     return watch;
   }
 
-  #trackerOf(target: Target, { stable }: Stability): StableTracker {
+  #trackerOf(target: Target, { stable = 0n, latest }: Stability): StableTracker {
     const tracker = this.#trackers.get(target) ?? new StableTracker();
     this.#trackers.delete(target);
-    if (stable === undefined) this.#trackers.set(target, tracker);
+    if (stable < latest) this.#trackers.set(target, tracker);
     if (this.#trackers.size > TRACKERS_MAX) {
       const [oldest = target] = this.#trackers.keys();
       this.#trackers.delete(oldest);

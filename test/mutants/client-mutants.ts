@@ -461,4 +461,11 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'isUnref: false',
     test: ['client/errors.test.ts', 'does not keep the process alive'],
   }),
+  mutant('client-read-stalls-with-its-owner', {
+    rule: 'readers wait at most one write timeout, also while the owner holds a counter',
+    file: 'client/reader.ts',
+    from: 'if (stable < latest)',
+    to: 'if (stable === 0n)',
+    test: ['client/reader.test.ts', 'advances by time while the stable number of the owner stands still'],
+  }),
 ];

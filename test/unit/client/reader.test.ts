@@ -91,6 +91,12 @@ describe('client/reader', () => {
       expect(await cluster.after(stable({ after: 0n, waitMs: 0 }))).to.equal(1n);
     });
 
+    it('advances by time while the stable number of the owner stands still', async () => {
+      cluster.answer = () => known(5n);
+      expect(await cluster.after(stable({ after: 5n, waitMs: 0 }), 2_000)).to.equal(5n);
+      expect(await cluster.after(stable({ after: 5n, waitMs: 0 }))).to.equal(9n);
+    });
+
     it('waits for news until it comes, the time is up, or the call is aborted', async () => {
       const controller = new AbortController();
       cluster.answer = () => known(5n);
