@@ -6,6 +6,9 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { npmCommand } from './npm.mjs';
 
+/** A development dependency that ships nevertheless, because the build copies it into the console. */
+const COPIED = 'node_modules/uplot';
+
 const root = fileURLToPath(new URL('..', import.meta.url));
 const npm = npmCommand(['sbom', '--sbom-format', 'cyclonedx', '--package-lock-only']);
 const { status, stdout } = spawnSync(npm.command, npm.args, { cwd: root, encoding: 'utf8', maxBuffer: 64 * 2 ** 20, ...npm.options });
@@ -14,7 +17,7 @@ if (status !== 0) process.exit(1);
 const { name, packages } = JSON.parse(readFileSync(new URL('../package-lock.json', import.meta.url), 'utf8'));
 const kept = new Set(
   Object.entries(packages)
-    .filter(([path, { dev }]) => path !== '' && dev !== true)
+    .filter(([path, { dev }]) => path !== '' && (dev !== true || path === COPIED))
     .map(([path, { version }]) => `${path.slice(path.lastIndexOf('node_modules/') + 'node_modules/'.length)}@${version}`),
 );
 const bom = JSON.parse(stdout);

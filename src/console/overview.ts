@@ -368,7 +368,6 @@ function backupCheck(statuses: readonly GetStatusResponse[], { atUnixMs }: Momen
     ...check,
     value: `none in the last ${formatAge(knownMs)}`,
     verdict: knownMs > BACKUP_WARN_MS ? 'warn' : 'none',
-    runbook: 'SeqsvrBackupMissing',
   };
 }
 

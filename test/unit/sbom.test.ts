@@ -43,6 +43,8 @@ function reachable(): Set<string> {
     }
   };
   visit('');
+  // The build copies it into the console.
+  visit('node_modules/uplot');
   return found;
 }
 

@@ -33,7 +33,7 @@ export function showHealth(word) {
 export function showPanels(overview) {
   const { health, summary, clusterId, routingVersion, scope, decisions, checks, playground } = overview;
   showHealth(health);
-  render('#summary', summary);
+  render('#summary', overview.unservedShare > 0 ? element('b', { class: 'bad' }, summary) : summary);
   render('#identity', `${playground ? 'dev cluster' : 'cluster'} ${clusterId.slice(0, 8)} · routing version ${routingVersion}`);
   showStores(overview);
   showAllocs(overview);
