@@ -173,7 +173,8 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
   const traffic = trafficOf([...intervals.values()], statuses);
   const service = serviceCheck(ranges, store, moment);
   const quorum = quorumCheck(view, store);
-  const served = service.verdict === 'ok' ? 'Every uid is served' : `Not served: ${service.value}`;
+  const leased = view.health === 'unavailable' ? 'The AllocSvrs renew their leases, but none responds here' : 'Every uid is served';
+  const served = service.verdict === 'ok' ? leased : `Not served: ${service.value}`;
   return {
     scope: isCluster ? 'cluster' : 'alloc',
     atUnixMs: moment.atUnixMs,
@@ -322,9 +323,10 @@ function serviceCheck({ uidRanges, keyRanges }: Pick<Overview, 'uidRanges' | 'ke
   const sinceMs = Number(store?.unassignedSinceUnixMs ?? 0n);
   const silentMs = store?.allocs.filter(({ id }) => owners.has(id)).map(({ heardMsAgo }) => Number(heardMsAgo)) ?? [];
   const forMs = Math.max(moment.outageSeenMs, sinceMs === 0 ? 0 : moment.atUnixMs - sinceMs, ...silentMs);
+  const age = `${store?.raftRole === 'leader' ? '' : 'at least '}${formatAge(forMs)}`;
   const share = unservedShareOf(uidRanges);
   const what = share > 0 ? `${percentText(share)} of the uids` : `${percentText(unservedShareOf(keyRanges))} of the keys`;
-  return { ...check, value: `${what} for ${formatAge(forMs)}`, verdict: 'bad', runbook: share === 1 ? 'SeqsvrNothingServes' : check.runbook };
+  return { ...check, value: `${what} for ${age}`, verdict: 'bad', runbook: share === 1 ? 'SeqsvrNothingServes' : check.runbook };
 }
 
 function quorumCheck({ nodes }: ClusterView, store: StoreStatus | undefined): Check {

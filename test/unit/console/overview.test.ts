@@ -26,7 +26,7 @@ describe('the overview', () => {
     ['Not served', 'no uids', 'ok', { silent: ['a1'], heardMsAgo: 300n }],
     ['Not served', '50% of the uids for 3s', 'bad', { silent: ['a1'], heardMsAgo: 3_000n }],
     ['Not served', '20% of the uids for 9s', 'bad', { owners: [0, 0, undefined, 1, 1], store: { unassignedSinceUnixMs: ago(9_000) } }],
-    ['Not served', '100% of the uids for 0s', 'bad', { alloc: { isServing: false } }],
+    ['Not served', '100% of the uids for at least 0s', 'bad', { silent: ['s1'], alloc: { isServing: false } }],
     ['Quorum', '1 of 3 stores may fail', 'ok', {}],
     ['Quorum', 'no further store may fail', 'warn', { silent: ['s3'] }],
     ['Quorum', 'only 1 of 3 stores respond', 'bad', { silent: ['s2', 's3'] }],
@@ -54,6 +54,10 @@ describe('the overview', () => {
     const read = (path: string): string => readFileSync(join(projectRoot, path), 'utf8');
     const named = new Set(read('src/console/overview.ts').match(/Seqsvr\w+/g));
     expect(read('dist/src/console/page/runbooks.txt').match(/(?<=^## )\w+/gm)).to.include.members([...named, 'SeqsvrNoLeader']);
+  });
+
+  it('does not call every uid served if no AllocSvr responds', async () => {
+    expect((await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n })).summary).to.include('none responds here');
   });
 
   it('times each outage from its own beginning', async () => {
