@@ -63,9 +63,11 @@ function randomRequest(random: SeededRandom): Frame {
   const method = METHODS[kind]!;
   if (method !== 'exchange') return { kind, payload: randomMessage(requestTypeOf('SeqService', method), random, WORDS) };
   const kinds = Array.from({ length: 1 + random.below(6) }, () => random.below(4));
-  const keys = columnOf(kinds.map(() => random.pick(KEYS)));
-  const ids = columnOf(kinds.map((each) => (each === OP_KIND.reserve || each === OP_KIND.settle ? random.pick(IDS) : '')));
-  const counters = random.chance(0.5) ? { keys: keys.bytes, keyEnds: keys.ends } : { uids: kinds.map(() => random.pick(UIDS)) };
+  // Most operations share a counter and an id, so that settles find their reservations.
+  const pick = (choices: readonly string[]): string => (random.chance(0.7) ? choices[0]! : random.pick(choices));
+  const keys = columnOf(kinds.map(() => pick(KEYS)));
+  const ids = columnOf(kinds.map((each) => (each === OP_KIND.reserve || each === OP_KIND.settle ? pick(IDS) : '')));
+  const counters = random.chance(0.5) ? { keys: keys.bytes, keyEnds: keys.ends } : { uids: kinds.map(() => pick(UIDS)) };
   const counts = kinds.map((each) => (each <= OP_KIND.reserve ? 1 : 0));
   return {
     kind,

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
-import { request } from 'node:https';
+import { Agent, request } from 'node:https';
 import { connect as connectPlain } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -98,14 +98,17 @@ describe('the HTTP gateway with TLS', () => {
     readonly body?: string;
   }
 
-  function ask({ method = 'GET', path = '/v1/uids/42', own, token, roots = ca.cert, body = '' }: TestRequest): Promise<Reply> {
+  function ask(
+    { method = 'GET', path = '/v1/uids/42', own, token, roots = ca.cert, body = '' }: TestRequest,
+    agent: Agent | false = false,
+  ): Promise<Reply> {
     const headers = {
       ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
       ...(body === '' ? {} : { 'content-type': 'application/json' }),
     };
     const [host = '', port] = gateway.address.split(':');
     return new Promise((resolve, reject) => {
-      const asked = request({ host, port, path, method, headers, agent: false, ca: roots, ...own }, (response) => {
+      const asked = request({ host, port, path, method, headers, agent, ca: roots, ...own }, (response) => {
         let text = '';
         response.setEncoding('utf8').on('data', (chunk: string) => (text += chunk));
         response.once('end', () => resolve({ status: response.statusCode ?? 0, headers: response.headers, text, json: JSON.parse(text) }));
@@ -124,9 +127,11 @@ describe('the HTTP gateway with TLS', () => {
     ];
     expect(ALL_ENDPOINTS.map(({ name }) => name)).to.have.members(Object.keys(MAY));
     for (const [role, own] of callers) {
+      // One connection for each caller saves most of the handshakes.
+      const agent = new Agent({ keepAlive: true });
       for (const { name, method, path, example } of ALL_ENDPOINTS) {
         const body = example?.body === undefined ? '' : JSON.stringify(example.body);
-        const { status, headers, json } = await ask({ method, path: path.replace('{uid}', example?.path['uid'] ?? ''), own, body });
+        const { status, headers, json } = await ask({ method, path: path.replace('{uid}', example?.path['uid'] ?? ''), own, body }, agent);
         const may = MAY[name];
         const wanted = may === 'anyone' ? 200 : role === undefined ? 401 : may?.includes(role) ? 200 : 403;
         expect(status, `${role ?? 'nobody'} asks for ${name}`).to.equal(wanted);
@@ -135,6 +140,7 @@ describe('the HTTP gateway with TLS', () => {
         expect(json.error).to.include({ definite: true, retryable: false });
         expect(headers['www-authenticate']).to.equal(wanted === 401 ? 'Bearer' : undefined);
       }
+      agent.destroy();
     }
     // Of three roles that may, in a body that asks for 5.
     expect(memory.lastSeqOf(42)).to.equal(15n);
