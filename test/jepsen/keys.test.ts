@@ -49,7 +49,7 @@ for (const { name, config, onesRange } of ROWS) {
     it('rise through a drain, which hands their counters to the successors', async () => {
       await takeDuring(async () => expect(await cluster.stop('alloc-1')).to.equal(0));
       const logged = (event: string): boolean => cluster.allocNames.some((alloc) => cluster.logHas(alloc, event));
-      expect([logged('handoffInstalled'), logged('handoffFellBack')]).to.deep.equal([true, false]);
+      expect([logged('sectionsSealed'), logged('handoffFellBack')]).to.deep.equal([true, false]);
     });
 
     it('rise through kill -9', async () => {
