@@ -226,7 +226,7 @@ const STEPS: readonly Step[] = [
     line: `debug show ${page} --admin ADMIN`,
     kind: 'DebugPages',
   })),
-  { line: 'debug show nothing --admin ADMIN', codes: [2], says: 'there is /debug/status' },
+  { line: 'debug show nothing --admin ADMIN', codes: [2], says: 'try /debug/status' },
   { line: 'debug profile --for 100ms --out FOLDER/a.cpuprofile --admin ADMIN', kind: 'DebugRecord' },
   { line: 'debug profile --out FOLDER/a.cpuprofile --admin ADMIN', codes: [2], says: 'cannot be written' },
   { line: 'debug heap --max-mb 1 --out FOLDER/a.heapsnapshot --admin ADMIN', codes: [2], says: 'more than maxMb=1' },

@@ -56,6 +56,8 @@ describe('examples/raw-grpc: a client made of the .proto files alone', function 
         // The second seed is dead: what it comes to is no news.
         const client = await clientOf([server.address, '127.0.0.1:1'], 300);
         const said = async (call: Promise<unknown>): Promise<string> => String(await call.catch((error: unknown) => error));
+        // On a busy machine, connecting alone can take all of the 300 ms.
+        while ((await said(client.next(1n))).includes('TIMEOUT'));
         for (const method of ['next', 'nextMany'] as const)
           server.inject({ method, fault: { type: 'error', code: 'RESOURCE_EXHAUSTED', retryAfterMs: 40 }, times: 1_000 });
         for (let round = 0; round < 5; round += 1) {
