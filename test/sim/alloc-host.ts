@@ -1,10 +1,13 @@
 import type { SealedCounters } from '../../src/alloc/counters/counters.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
 import type { SavedCounters } from '../../src/alloc/handoff/handoff.js';
+import type { KnownStoresFile } from '../../src/alloc/known-stores.js';
 import type { AllocNode } from '../../src/alloc/node.js';
-import { AllocServer } from '../../src/alloc/server.js';
+import { AllocServer, type AllocServerOptions } from '../../src/alloc/server.js';
 import { SeqError } from '../../src/base/errors.js';
 import { type Incarnation, parseIncarnation } from '../../src/model/ids.js';
+import { stableAfterMsOf } from '../../src/model/stable.js';
+import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { SimNet } from './net.js';
 import { type MachineClock, SimProcess } from './process.js';
 import { type Listeners, simWire } from './wire.js';
@@ -12,6 +15,7 @@ import type { World } from './world.js';
 
 export interface AllocWitness {
   onAllocEvent(host: AllocHost, event: AllocEvent): void;
+  reached(situation: string): void;
   onEnded(name: string, error: unknown): void;
   onBug(name: string, error: unknown): void;
 }
@@ -26,12 +30,18 @@ export class AllocHost implements SavedCounters {
   incarnation: Incarnation | undefined;
   isUpgraded = false;
   isDraining = false;
+  lacksReservations = false;
+  /** Change it only while the process is down. */
+  port = 1;
+  #knownStores: Awaited<ReturnType<KnownStoresFile['read']>>;
   #saved: { readonly counters: readonly SealedCounters[]; readonly clusterId: string } | undefined;
   readonly #options: {
     readonly zone: string;
     /** Which cluster it means. Undefined: the first that answers. */
     readonly clusterId?: string | undefined;
     readonly stores: readonly string[];
+    readonly savesStores?: boolean;
+    readonly stabilityLimits?: AllocServerOptions['stabilityLimits'];
     readonly renewEveryMs: number;
     readonly raiseAheadMs: number;
     readonly world: World;
@@ -51,7 +61,7 @@ export class AllocHost implements SavedCounters {
   }
 
   get address(): string {
-    return `${this.name}:1`;
+    return `${this.name}:${this.port}`;
   }
 
   get isUp(): boolean {
@@ -81,6 +91,14 @@ export class AllocHost implements SavedCounters {
         clusterId,
         stores,
         saved: this,
+        stabilityLimits: this.#options.stabilityLimits,
+        knownStores: {
+          read: () => Promise.resolve(this.#knownStores),
+          write: (known) => {
+            if (this.#options.savesStores === true) this.#knownStores = known;
+            return Promise.resolve();
+          },
+        },
         incarnation,
         renewEveryMs,
         raiseAheadMs,
@@ -111,6 +129,18 @@ export class AllocHost implements SavedCounters {
         (error: unknown) => this.#ended(process, error),
       );
     });
+  }
+
+  /** A heartbeat without a lease would keep readers at a node that may have lost their sections. */
+  onWatchResponse({ events }: WatchCountersResponse): void {
+    const { node } = this;
+    const { witness } = this.#options;
+    if (node?.table === undefined) return;
+    const stableAfterMs = stableAfterMsOf(node.table);
+    if (events.some(({ latestStableInMs }) => latestStableInMs > stableAfterMs + 1)) witness.reached('watch.spread');
+    if (events.length > 0) return;
+    if (node.leaseLeftMsAt(this.machine.now()) > 0) witness.reached('watch.heartbeat');
+    else witness.onBug(this.name, new Error('a watch got a heartbeat from an AllocSvr without a lease'));
   }
 
   save(counters: readonly SealedCounters[], clusterId: string): Promise<number> {

@@ -1,16 +1,19 @@
-import { optional, SeqError } from '../../src/base/errors.js';
-import { SeqClient } from '../../src/client/client.js';
+import { SeqError } from '../../src/base/errors.js';
+import type { SeqClient } from '../../src/client/client.js';
 import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import type { Operation, Outcome } from '../../src/verify/history.js';
-import type { SimNet } from './net.js';
+import type { AnyOperation, Operation, Outcome } from '../../src/verify/history.js';
+import type { SimCluster } from './cluster.js';
+import { counterAt, counterField, type CounterId, KEYS } from './counter-id.js';
 import type { SimOptions } from './options.js';
-import { type MachineClock, SimProcess } from './process.js';
+import { MachineClock, SimProcess } from './process.js';
 import type { UnheardOp } from './unheard-frames.js';
-import { type Listeners, simWire } from './wire.js';
 import type { World } from './world.js';
 
-/** Budget of one call, in ms. */
-const CALL_TIMEOUT_MS = 5_000;
+/** No counter of a run gets this far. */
+export const FALSE_FLOOR = 2n ** 60n;
+const FALSE_FLOOR_TIMEOUT_MS = 100;
+/** The share of calls that name keys, in a run that has keys. Before they are enabled it is a tenth of that. */
+const KEY_SHARE = 0.25;
 /** Mean pause between two calls while uids are still to be served, in ms. */
 const EAGER_MS = 300;
 const MANY_UIDS = 5;
@@ -20,12 +23,12 @@ const LIFTS = [3, 700, 30_000] as const;
 
 /** What clients saw, stamped by the world's time; equal moments are told apart by the order in which they came. */
 export class Recorder {
-  readonly operations: Operation[] = [];
+  readonly operations: AnyOperation[] = [];
   readonly #world: World;
-  readonly #listener: (operation: Operation) => void;
+  readonly #listener: (operation: AnyOperation) => void;
   #lastNs = 0;
 
-  constructor(world: World, listener: (operation: Operation) => void) {
+  constructor(world: World, listener: (operation: AnyOperation) => void) {
     this.#world = world;
     this.#listener = listener;
   }
@@ -37,21 +40,22 @@ export class Recorder {
 
   /** A call was carried out and nobody heard of it: numbers may be gone. */
   unheard(sentMs: number, path: string, request: unknown): void {
-    const push = (what: Pick<Operation, 'call' | 'uid' | 'count' | 'to'>): void => {
-      const times = { invokedNs: Math.floor(sentMs * 1e6), returnedNs: this.stamp() };
-      this.operations.push({ id: this.operations.length, client: 'nobody', ...what, ...times, outcome: { type: 'unknown', error: 'UNHEARD' } });
-    };
-    const of = (uid: bigint, count: number): void => push({ call: 'next', uid, count });
+    const of = (uid: bigint, count: number): void => this.mayHaveHappened(sentMs, uid, { call: 'next', count });
     if (path.endsWith('SeqService/Next')) of((request as NextRequest).uid, (request as NextRequest).count);
     else if (path.endsWith('SeqService/Advance')) {
       const { uid, to } = request as AdvanceRequest;
-      push({ call: 'advance', uid, count: 0, to });
+      this.mayHaveHappened(sentMs, uid, { call: 'advance', count: 0, to });
     } else if (path.endsWith('SeqService/Exchange')) for (const { uid, count } of request as readonly UnheardOp[]) of(uid, count);
     else if (path.endsWith('SeqService/NextMany')) for (const uid of (request as NextManyRequest).uids) of(uid, 1);
   }
 
-  record(operation: Omit<Operation, 'id' | 'returnedNs'>, returnedNs: number): void {
-    const whole: Operation = { id: this.operations.length, ...operation, returnedNs };
+  mayHaveHappened(sentMs: number, counter: CounterId, what: Pick<Operation, 'call' | 'count' | 'to'>): void {
+    const outcome = { type: 'unknown', error: 'UNHEARD' } as const;
+    this.record(counter, { client: 'nobody', ...what, invokedNs: Math.floor(sentMs * 1e6), outcome }, this.stamp());
+  }
+
+  record(counter: CounterId, operation: Omit<Operation, 'id' | 'uid' | 'key' | 'returnedNs'>, returnedNs: number): void {
+    const whole: AnyOperation = { id: this.operations.length, ...counterField(counter), ...operation, returnedNs };
     this.operations.push(whole);
     this.#listener(whole);
   }
@@ -65,45 +69,37 @@ export class ClientHost {
   readonly #options: SimOptions;
   readonly #uids: readonly bigint[];
   readonly #recorder: Recorder;
-  readonly #onBug: (name: string, error: unknown) => void;
-  readonly #wanted: Set<bigint>;
-  /** By uid, the highest number that it was given. */
-  readonly #highest = new Map<bigint, bigint>();
+  readonly #cluster: SimCluster;
+  /** Every second call is for one of these; a `next` that is answered takes its counter away. */
+  readonly #wanted: Set<CounterId>;
+  /** By counter, the highest number that it was given. */
+  readonly #highest = new Map<CounterId, bigint>();
   #isStopped = false;
+  isCalling = false;
 
-  constructor(parts: {
-    readonly name: string;
-    readonly world: World;
-    readonly machine: MachineClock;
-    readonly net: SimNet;
-    readonly listeners: Listeners;
-    readonly endpoints: readonly string[];
-    /** Which cluster it means. Undefined: the first that answers. */
-    readonly cluster: string | undefined;
-    readonly options: SimOptions;
-    readonly uids: readonly bigint[];
-    /** Every second call is for one of these; a `next` that is answered takes its uid away. */
-    readonly wanted: Set<bigint>;
-    readonly recorder: Recorder;
-    readonly onBug: (name: string, error: unknown) => void;
-  }) {
-    const { name, world, machine, net, listeners, endpoints } = parts;
+  constructor(name: string, cluster: SimCluster) {
+    const { world } = cluster;
     this.name = name;
-    this.#options = parts.options;
-    this.#uids = parts.uids;
-    this.#wanted = parts.wanted;
-    this.#recorder = parts.recorder;
-    this.#onBug = parts.onBug;
-    this.process = new SimProcess({ name, host: name, world, machine });
-    const { clock, random } = this.process;
-    const wire = simWire(this.process, net, listeners, { isUpgraded: false });
-    this.#client = SeqClient.lazy({ endpoints, clock, random, wire, timeoutMs: CALL_TIMEOUT_MS, ...optional('cluster', parts.cluster) });
-    // Its auditor must be silent whatever happens: only clocks beyond their bounds may break the order.
-    if (!parts.options.isBeyondDrift)
-      this.#client.on('monotonicityViolation', ({ uid, seq, earlier }) =>
-        this.#onBug(name, new Error(`the client's auditor: uid ${uid} got ${seq} after ${earlier.seq}`)),
-      );
+    this.#cluster = cluster;
+    this.#options = cluster.options;
+    this.#uids = cluster.uids;
+    this.#wanted = cluster.wanted;
+    this.#recorder = cluster.recorder;
+    this.process = new SimProcess({ name, host: name, world, machine: new MachineClock(world, { rate: 1, wallOffMs: 0 }) });
+    this.#client = cluster.newClient(this.process);
     this.#again();
+  }
+
+  /** Makes a call that must be refused, because its floor is above the counter. */
+  sendFalseFloor(uid: bigint): void {
+    this.process.input(0, 'false floor', () => {
+      this.#client.next(uid, { floor: FALSE_FLOOR, timeoutMs: FALSE_FLOOR_TIMEOUT_MS }).then(
+        (seq) => this.#cluster.onBug(this.name, new Error(`uid ${uid} got ${seq} in spite of the floor ${FALSE_FLOOR}`)),
+        (error: unknown) => {
+          if (!(error instanceof SeqError)) this.#cluster.onBug(this.name, error);
+        },
+      );
+    });
   }
 
   /** No call begins any more. */
@@ -112,14 +108,16 @@ export class ClientHost {
   }
 
   #again(): void {
+    this.isCalling = false;
     const { random, clock } = this.process;
     const meanMs = this.#wanted.size > 0 ? EAGER_MS : 1_000 / this.#options.callsPerSecond;
     const pauseMs = -Math.log(1 - random.below(1_000_000) / 1_000_000) * meanMs;
     clock.after(pauseMs, () => {
       if (this.#isStopped) return;
+      this.isCalling = true;
       this.#call().then(
         () => this.#again(),
-        (error: unknown) => this.#onBug(this.name, error),
+        (error: unknown) => this.#cluster.onBug(this.name, error),
       );
     });
   }
@@ -129,62 +127,68 @@ export class ClientHost {
     const { strictShare, currentShare, rangeShare, manyShare, advanceShare = 0 } = this.#options;
     const strict = random.chance(strictShare);
     const isWanted = this.#wanted.size > 0 && random.chance(0.5);
-    const uid = random.pick(isWanted ? [...this.#wanted] : this.#uids);
-    if (!isWanted && random.chance(currentShare)) return this.#current(uid, strict);
-    if (!isWanted && random.chance(manyShare)) return this.#many(strict);
-    if (!isWanted && advanceShare > 0 && random.chance(advanceShare)) return this.#advance(uid);
+    const isKey = this.#options.keys !== undefined && random.chance(this.#cluster.hasKeySlots ? KEY_SHARE : KEY_SHARE / 10);
+    const counters: readonly CounterId[] = isKey ? KEYS : this.#uids;
+    const id = random.pick(isWanted ? [...this.#wanted] : counters);
+    if (!isWanted && random.chance(currentShare)) return this.#current(id, strict);
+    if (!isWanted && random.chance(manyShare)) return this.#many(counters, strict);
+    if (!isWanted && advanceShare > 0 && random.chance(advanceShare)) return this.#advance(id);
     const count = random.chance(rangeShare) ? 1 + random.below(RANGE_MAX) : 1;
     const invokedNs = this.#recorder.stamp();
     const outcome = await outcomeOf(async () => {
-      const { first, last } = await this.#client.nextRange(uid, count, { strict });
+      const { first, last } = await counterAt(this.#client, id).nextRange(count, { strict });
       return { type: 'numbers', first, last };
     });
-    this.#record('next', { uid, count, invokedNs, outcome, strict });
+    this.#record(id, { call: 'next', count, invokedNs, outcome, strict });
   }
 
-  async #current(uid: bigint, strict: boolean): Promise<void> {
+  async #current(id: CounterId, strict: boolean): Promise<void> {
     const invokedNs = this.#recorder.stamp();
-    const outcome = await outcomeOf(async () => ({ type: 'value', ...(await this.#client.current(uid, { strict })) }));
-    this.#record('current', { uid, count: 0, invokedNs, outcome, strict });
+    const outcome = await outcomeOf(async () => ({ type: 'value', ...(await counterAt(this.#client, id).current({ strict })) }));
+    this.#record(id, { call: 'current', count: 0, invokedNs, outcome, strict });
   }
 
-  async #advance(uid: bigint): Promise<void> {
+  async #advance(id: CounterId): Promise<void> {
     const { random } = this.process;
-    const to = (this.#highest.get(uid) ?? 0n) + BigInt(1 + random.below(random.pick(LIFTS)));
+    const to = (this.#highest.get(id) ?? 0n) + BigInt(1 + random.below(random.pick(LIFTS)));
     const invokedNs = this.#recorder.stamp();
-    const outcome = await outcomeOf(async () => ({ type: 'value', seq: await this.#client.advance(uid, to), exact: true }));
-    this.#record('advance', { uid, count: 0, to, invokedNs, outcome, strict: false });
+    const outcome = await outcomeOf(async () => ({ type: 'value', seq: await counterAt(this.#client, id).advance(to), exact: true }));
+    this.#record(id, { call: 'advance', count: 0, to, invokedNs, outcome, strict: false });
   }
 
-  async #many(strict: boolean): Promise<void> {
+  /** `counters` are all uids or all keys. */
+  async #many(counters: readonly CounterId[], strict: boolean): Promise<void> {
     const { random } = this.process;
-    const uids = Array.from({ length: 1 + random.below(MANY_UIDS) }, () => random.pick(this.#uids));
+    const ids = Array.from({ length: 1 + random.below(MANY_UIDS) }, () => random.pick(counters));
     const invokedNs = this.#recorder.stamp();
     let items: readonly (bigint | SeqError)[];
     try {
-      items = await this.#client.nextMany(uids, { strict });
+      items = await (ids.every((id) => typeof id === 'string') ? this.#client.nextManyKeys(ids, { strict }) : this.#client.nextMany(ids, { strict }));
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
-      items = uids.map(() => error);
+      items = ids.map(() => error);
     }
     const returnedNs = this.#recorder.stamp();
-    for (const [at, uid] of uids.entries()) {
+    for (const [at, id] of ids.entries()) {
       const item = items[at] as bigint | SeqError;
       const outcome: Outcome = item instanceof SeqError ? failure(item) : { type: 'numbers', first: item, last: item };
-      this.#record('next', { uid, count: 1, invokedNs, outcome, strict }, returnedNs);
+      this.#record(id, { call: 'next', count: 1, invokedNs, outcome, strict }, returnedNs);
     }
   }
 
   #record(
-    call: Operation['call'],
-    { strict, ...operation }: Pick<Operation, 'uid' | 'count' | 'to' | 'invokedNs' | 'outcome'> & { readonly strict: boolean },
+    id: CounterId,
+    { strict, ...operation }: Pick<Operation, 'call' | 'count' | 'to' | 'invokedNs' | 'outcome'> & { readonly strict: boolean },
     returnedNs = this.#recorder.stamp(),
   ): void {
     if (operation.outcome.type === 'numbers') {
-      this.#wanted.delete(operation.uid);
-      this.#highest.set(operation.uid, operation.outcome.last);
+      this.#cluster.onServed(id);
+      this.#highest.set(id, operation.outcome.last);
+      // Any plain number may belong to a writer whose clock is as slow as the drift bound allows.
+      const dueMs = operation.invokedNs / 1e6 + this.#cluster.firstWriteTimeoutMs / (1 - this.#options.driftPpm / 1e6);
+      this.#cluster.reading.hold({ counter: id, seq: operation.outcome.first, writer: this.name, dueMs });
     }
-    this.#recorder.record({ client: strict ? `${this.name}!` : this.name, call, ...operation }, returnedNs);
+    this.#recorder.record(id, { client: strict ? `${this.name}!` : this.name, ...operation }, returnedNs);
   }
 }
 

@@ -1,19 +1,31 @@
+import { UNSPREAD_WATCHES_MAX } from '../../src/alloc/api/watch.js';
 import type { AllocEvent } from '../../src/alloc/events.js';
-import { SeqError } from '../../src/base/errors.js';
+import { optional, SeqError } from '../../src/base/errors.js';
+import { SeqClient } from '../../src/client/client.js';
 import { parseAllocId } from '../../src/model/ids.js';
+import { DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf } from '../../src/model/stable.js';
 import { StoreClient } from '../../src/store/client/client.js';
 import type { StoreEvent } from '../../src/store/events.js';
 import type { StoreNode } from '../../src/store/node.js';
-import type { Operation } from '../../src/verify/history.js';
+import type { AnyOperation } from '../../src/verify/history.js';
 import { AllocHost } from './alloc-host.js';
+import { AppHost } from './app-host.js';
 import { ClientHost, Recorder } from './client-host.js';
+import { type CounterId, KEYS, keySlotsOf } from './counter-id.js';
 import { SimNet } from './net.js';
-import type { SimOptions } from './options.js';
+import type { SimOptions, SyncOptions } from './options.js';
 import { MachineClock, SimProcess } from './process.js';
+import { runReader } from './reader.js';
+import { ReadingCheck } from './reading-check.js';
+import { SECOND_SET_UID, SecondSet } from './second-set.js';
 import { CLUSTER_ID, FOREIGN_CLUSTER_ID, StoreHost, type StoreSettings, type Witness } from './store-host.js';
 import { type Listeners, simWire } from './wire.js';
 import { World } from './world.js';
+import { runWriter } from './writer.js';
 
+/** Budget of one call, in ms. */
+const CALL_TIMEOUT_MS = 5_000;
+const WRITERS = ['w1', 'w2'];
 /** How long a supervisor takes to start a process again, in ms. */
 const RESTART_MS = 200;
 /** How often an operator looks for stores to replace, in ms. */
@@ -23,7 +35,9 @@ const SPARE_STORES = 2;
 
 export interface ClusterListener {
   onBug(name: string, error: unknown): void;
-  onOperation(operation: Operation): void;
+  onOperation(operation: AnyOperation): void;
+  /** Guarantee R is broken. */
+  onMissed(why: string): void;
   /** What a product process said. */
   onEvent(name: string, event: StoreEvent | AllocEvent): void;
   /** For the counters that show which situations a run has reached. */
@@ -35,9 +49,14 @@ export class SimCluster implements Witness {
   readonly world: World;
   readonly net: SimNet;
   readonly options: SimOptions;
-  readonly stores: readonly StoreHost[];
+  readonly stores: StoreHost[];
   readonly allocs: readonly AllocHost[];
   readonly clients: ClientHost[] = [];
+  /** The writers, followed by the readers. */
+  readonly apps: AppHost[] = [];
+  readonly reading: ReadingCheck;
+  readonly secondSet: SecondSet | undefined;
+  readonly allocObservers: ((host: AllocHost, event: AllocEvent) => void)[] = [];
   readonly recorder: Recorder;
   readonly uids: readonly bigint[];
   /** A cluster of one store and one AllocSvr that has nothing to do with this one. Undefined: nothing of ours is ever taken for it. */
@@ -46,8 +65,8 @@ export class SimCluster implements Witness {
   readonly desk: SimProcess;
   readonly #listeners: Listeners = new Map();
   readonly #listener: ClusterListener;
-  /** Uids that are still to be served before a run goes on; clients see to them first. */
-  readonly wanted = new Set<bigint>();
+  /** Counters that are still to be served before a run goes on; clients see to them first. */
+  readonly wanted = new Set<CounterId>();
   /** Operators have paused the arbiter, and not yet said that it goes on. */
   mayPauseArbiter = false;
   /** Hosts that are to stay down. */
@@ -60,10 +79,18 @@ export class SimCluster implements Witness {
     this.net = new SimNet(this.world);
     this.recorder = new Recorder(this.world, (operation) => listener.onOperation(operation));
     this.net.onUnheard = (sentMs, path, request) => this.recorder.unheard(sentMs, path, request);
-    this.uids = uidsOf(options);
-    this.stores = this.#makeStores();
+    this.net.onIgnoredColumns = () => this.reached('wire.reservationAtOlderServer');
+    this.reading = new ReadingCheck({
+      nowMs: () => this.world.nowMs,
+      report: (why) => listener.onMissed(why),
+      reached: (situation) => this.reached(situation),
+      holdsReading: !options.isBeyondDrift,
+    });
+    this.stores = Array.from({ length: options.storeCount + SPARE_STORES }, (_, place) => this.#makeStore(place + 1));
     this.allocs = this.#makeAllocs();
-    this.foreign = options.faults.includes('foreignAddress') ? this.#makeForeign() : undefined;
+    this.foreign = options.faults.includes('foreignAddress') ? this.newSmallCluster('f', { clusterId: FOREIGN_CLUSTER_ID }) : undefined;
+    this.secondSet = options.faults.includes('seedsChange') ? new SecondSet(this) : undefined;
+    this.uids = [...uidsOf(options), ...(this.secondSet === undefined ? [] : [SECOND_SET_UID])];
     const machine = new MachineClock(this.world, { rate: 1, wallOffMs: 0 });
     this.desk = new SimProcess({ name: 'desk', host: 'desk', world: this.world, machine });
   }
@@ -79,31 +106,65 @@ export class SimCluster implements Witness {
     for (const alloc of this.allocs) alloc.start();
     this.foreign?.store.start();
     this.foreign?.alloc.start();
+    this.secondSet?.run();
     this.#keepRunning();
     this.#operate();
   }
 
   startClients(): void {
-    const endpoints = [...this.allocs, ...this.stores].map(({ address }) => address);
-    for (let number = 1; number <= this.options.clientCount; number++) {
-      this.clients.push(
-        new ClientHost({
-          name: `c${number}`,
-          world: this.world,
-          machine: new MachineClock(this.world, { rate: 1, wallOffMs: 0 }),
-          net: this.net,
-          listeners: this.#listeners,
-          endpoints,
-          // Who begins at an address that is somebody else's cannot know it otherwise.
-          cluster: this.foreign && CLUSTER_ID,
-          options: this.options,
-          uids: this.uids,
-          wanted: this.wanted,
-          recorder: this.recorder,
-          onBug: (name, error) => this.onBug(name, error),
-        }),
+    const { clientCount, sync } = this.options;
+    for (let number = 1; number <= clientCount; number++) this.clients.push(new ClientHost(`c${number}`, this));
+    if (sync !== undefined) this.#addApps(sync);
+  }
+
+  newClient(process: SimProcess): SeqClient {
+    const { clock, random, name } = process;
+    const endpoints = [...this.allocs, ...this.#configuredStores].map(({ address }) => address);
+    const wire = simWire(process, this.net, this.#listeners, { isUpgraded: false });
+    // A client whose first address belongs to another cluster has no other way to notice.
+    const client = SeqClient.lazy({ endpoints, clock, random, wire, timeoutMs: CALL_TIMEOUT_MS, ...optional('cluster', this.foreign && CLUSTER_ID) });
+    // Its order checker must be silent whatever happens: only clocks beyond their bounds may break the order.
+    if (!this.options.isBeyondDrift)
+      client.on('monotonicityViolation', ({ uid, seq, earlier }) =>
+        this.onBug(name, new Error(`the client's order checker: uid ${uid} got ${seq} after ${earlier.seq}`)),
       );
-    }
+    return client;
+  }
+
+  /** Starts a joiner at an address that no config names. */
+  addStore(): StoreHost {
+    const host = this.#makeStore(this.stores.length + 1);
+    this.stores.push(host);
+    host.joins = true;
+    host.start();
+    return host;
+  }
+
+  /** Whether every AllocSvr is running and has been sent the store's address. */
+  isInAllTables(store: StoreHost): boolean {
+    return this.allocs.every(({ node }) => node?.table?.stores.some(({ address }) => address === store.address) === true);
+  }
+
+  /** The counters of writers and readers. The other clients seldom call the last uid, and never the key `feed`. */
+  get syncedCounters(): readonly CounterId[] {
+    const { keys, seed } = this.options;
+    const key = seed % 2 === 0 ? KEYS[1] : 'feed';
+    return [...new Set([this.#settings().geometry.lastUid, keys === undefined ? 0n : key])];
+  }
+
+  get hasKeySlots(): boolean {
+    return this.stores.some(({ node }) => node?.state.cluster?.keySlots !== undefined);
+  }
+
+  /** The write timeout at bootstrap. */
+  get firstWriteTimeoutMs(): number {
+    const { isFoundedByOlder, sync } = this.options;
+    return isFoundedByOlder === true || sync === undefined ? DEFAULT_WRITE_TIMEOUT_MS : sync.writeTimeoutMs;
+  }
+
+  /** No AllocSvr will hand out a number with a shorter write timeout. */
+  get lowestWriteTimeoutMs(): number {
+    return Math.min(...this.allocs.map(({ node }) => (node?.table === undefined ? this.firstWriteTimeoutMs : writeTimeoutMsOf(node.table))));
   }
 
   /** The StoreSvr that leads and may answer, if one does. */
@@ -160,7 +221,7 @@ export class SimCluster implements Witness {
   }
 
   /** Down for a while; then the supervisor starts it again. False: it is down already. */
-  down(host: StoreHost | AllocHost, forMs: number, end: () => void): boolean {
+  down(host: StoreHost | AllocHost | AppHost, forMs: number, end: () => void): boolean {
     const { keptDown, world } = this;
     if (!host.isUp || keptDown.has(host.name)) return false;
     keptDown.add(host.name);
@@ -175,6 +236,16 @@ export class SimCluster implements Witness {
     this.ask('policy', (leader) => leader.propose({ type: 'setPolicy', policy: { ...policy, isPaused }, reason: 'operator', atMs: 0 }));
   }
 
+  reached(situation: string): void {
+    this.#listener.onSituation(situation);
+  }
+
+  onServed(counter: CounterId): void {
+    this.wanted.delete(counter);
+    if (counter === SECOND_SET_UID && this.secondSet?.hasMoved === true) this.reached('sets.servedAtNewSeed');
+    if (typeof counter === 'string' && this.options.keys?.enableAtMs !== undefined) this.reached('keys.servedAfterEnabling');
+  }
+
   onStoreEvent(host: StoreHost, event: StoreEvent): void {
     this.#listener.onEvent(host.name, event);
     this.#listener.onSituation(`store.${event.type}`);
@@ -183,6 +254,9 @@ export class SimCluster implements Witness {
   onAllocEvent(host: AllocHost, event: AllocEvent): void {
     this.#listener.onEvent(host.name, event);
     this.#listener.onSituation(`alloc.${event.type}`);
+    if (event.type === 'registered' && this.#configuredStores.every(({ isRemoved, isUp }) => isRemoved && !isUp))
+      this.reached('stores.foundBySavedAddress');
+    for (const observe of this.allocObservers) observe(host, event);
   }
 
   onEnded(name: string, error: unknown): void {
@@ -199,7 +273,7 @@ export class SimCluster implements Witness {
   #keepRunning(): void {
     this.world.after(RESTART_MS, 'supervisor', () => {
       const members = this.stores.filter((host, place) => place < this.options.storeCount || host.joins);
-      for (const host of [...members, ...this.allocs]) {
+      for (const host of [...members, ...this.allocs, ...this.apps]) {
         if (!host.isUp && !this.keptDown.has(host.name) && !('isRemoved' in host && host.isRemoved)) host.start();
       }
       this.#keepRunning();
@@ -209,10 +283,39 @@ export class SimCluster implements Witness {
   #operate(): void {
     this.world.after(OPERATOR_EVERY_MS, 'operator', () => {
       this.replaceDamaged();
+      this.#enableKeys();
+      if (this.allocs.some(({ node }) => (node?.stabilityStats.droppedCount ?? 0) > 0)) this.reached('owner.droppedAtLimit');
       if (!this.mayPauseArbiter) this.setArbiterPaused(false);
       for (const host of this.stores) if (host.isSuspect && !host.disk.isLying && this.#isSound(host)) host.isSuspect = false;
       this.#operate();
     });
+  }
+
+  /** Keys have to wait until the cluster level has risen. */
+  #enableKeys(): void {
+    const keySlots = keySlotsOf(this.options);
+    if (keySlots === undefined || this.hasKeySlots || this.world.nowMs < (this.options.keys?.enableAtMs ?? 0) || this.leader?.state.level === 0)
+      return;
+    this.ask('enable keys', (leader) => leader.propose({ type: 'enableKeys', keySlots, bump: 0n, reason: 'operator', atMs: 0 }));
+  }
+
+  /** The supervisor starts them. */
+  #addApps(sync: SyncOptions): void {
+    const counters = this.syncedCounters;
+    for (const name of WRITERS) this.apps.push(new AppHost(name, this, (app) => runWriter(app, counters, sync)));
+    for (const [place, style] of sync.readers.entries()) {
+      const name = `r${place + 1}`;
+      const cursors = counters.map((counter) => this.reading.addCursor(`${name} (${style})`, counter));
+      this.apps.push(new AppHost(name, this, (app) => runReader(app, style, cursors)));
+    }
+    // With large sections no client calls uid 1, so only takeovers move it. Polling an older server would be too costly.
+    if (sync.hasCrowd !== true || this.options.uidsPerSection < 100 || this.options.isFoundedByOlder === true) return;
+    const crowd = Array.from({ length: UNSPREAD_WATCHES_MAX + 10 }, () => this.reading.addCursor('crowd', 1n));
+    this.apps.push(new AppHost('crowd', this, (app) => runReader(app, 'follow', crowd)));
+  }
+
+  get #configuredStores(): readonly StoreHost[] {
+    return this.options.learnsStores === true ? this.founders : this.stores;
   }
 
   /** A voter that has all that the leader has committed a moment ago. */
@@ -223,7 +326,7 @@ export class SimCluster implements Witness {
     return isVoter && node.raft.term === leader.raft.term && node.raft.log.appliedIndex >= leader.raft.log.commitIndex - 1;
   }
 
-  #settings(clusterId: string): StoreSettings {
+  #settings(): StoreSettings {
     const { options } = this;
     const { sectionCount, uidsPerSection, leaseMs, driftPpm, marginMs, raiseBy, heartbeatMs, electionMinMs, keepLogEntries } = options;
     return {
@@ -233,62 +336,53 @@ export class SimCluster implements Witness {
       heartbeatMs,
       electionMinMs,
       keepLogEntries,
-      clusterId,
+      keySlots: options.keys?.enableAtMs === undefined ? keySlotsOf(options) : undefined,
+      writeTimeoutMs: options.isFoundedByOlder === true ? undefined : options.sync?.writeTimeoutMs,
+      clusterId: CLUSTER_ID,
       isFoundedByOlder: options.isFoundedByOlder === true,
     };
   }
 
-  /** Nobody watches it: what it says is none of our business. */
-  #makeForeign(): { readonly store: StoreHost; readonly alloc: AllocHost } {
+  /** Makes another cluster of one store and one AllocSvr, whose events are not observed. */
+  newSmallCluster(prefix: string, settings: Partial<StoreSettings>): { readonly store: StoreHost; readonly alloc: AllocHost } {
     const { world, net, options } = this;
-    const silent = { onStoreEvent: () => undefined, onAllocEvent: () => undefined, onEnded: () => undefined };
+    const silent = { onStoreEvent: () => undefined, onAllocEvent: () => undefined, onEnded: () => undefined, reached: () => undefined };
     const witness = { ...silent, onBug: (name: string, error: unknown) => this.onBug(name, error) };
     const shared = { world, net, listeners: this.#listeners, witness };
-    const members = [{ id: 1, name: 'f1', peerAddress: 'f1:2', address: 'f1:1' }];
+    const name = `${prefix}1`;
+    const members = [{ id: 1, name, peerAddress: `${name}:2`, address: `${name}:1` }];
     const store = new StoreHost({
-      name: 'f1',
+      name,
       nodeId: 1,
-      machine: this.#machine(),
-      settings: this.#settings(FOREIGN_CLUSTER_ID),
+      machine: this.newMachine(),
+      settings: { ...this.#settings(), ...settings },
       members,
       ...shared,
     });
     const { renewEveryMs, raiseAheadMs } = options;
-    const alloc = new AllocHost('fa1', this.#machine(), { zone: 'north', stores: [store.address], renewEveryMs, raiseAheadMs, ...shared });
+    const alloc = new AllocHost(`${prefix}a1`, this.newMachine(), { zone: 'north', stores: [store.address], renewEveryMs, raiseAheadMs, ...shared });
     return { store, alloc };
   }
 
-  #makeStores(): StoreHost[] {
+  #makeStore(nodeId: number): StoreHost {
     const { options, world, net } = this;
     const { storeCount } = options;
-    const settings = this.#settings(CLUSTER_ID);
+    const settings = this.#settings();
     const members = Array.from({ length: storeCount }, (_, place) => ({
       id: place + 1,
       name: `s${place + 1}`,
       peerAddress: `s${place + 1}:2`,
       address: `s${place + 1}:1`,
     }));
-    return Array.from({ length: storeCount + SPARE_STORES }, (_, place) => {
-      const host = new StoreHost({
-        name: `s${place + 1}`,
-        nodeId: place + 1,
-        machine: this.#machine(),
-        world,
-        net,
-        listeners: this.#listeners,
-        settings,
-        members,
-        witness: this,
-      });
-      host.disk.pace = { minMs: 0.05, meanMs: options.diskMs };
-      return host;
-    });
+    const machine = this.newMachine();
+    const host = new StoreHost({ name: `s${nodeId}`, nodeId, machine, world, net, listeners: this.#listeners, settings, members, witness: this });
+    host.disk.pace = { minMs: 0.05, meanMs: options.diskMs };
+    return host;
   }
 
   #makeAllocs(): AllocHost[] {
     const { allocCount, renewEveryMs, raiseAheadMs } = this.options;
-    // Operators keep the configuration up to date: whoever may ever be a member is in it.
-    const stores = this.stores.map(({ address }) => address);
+    const stores = this.#configuredStores.map(({ address }) => address);
     return Array.from({ length: allocCount }, (_, place) => {
       const zone = place % 2 === 0 ? 'north' : 'south';
       const clusterId = this.options.faults.includes('foreignAddress') ? CLUSTER_ID : undefined;
@@ -296,6 +390,8 @@ export class SimCluster implements Witness {
         zone,
         clusterId,
         stores,
+        stabilityLimits: this.options.sync?.limits,
+        savesStores: this.options.learnsStores === true,
         renewEveryMs,
         raiseAheadMs,
         world: this.world,
@@ -303,12 +399,14 @@ export class SimCluster implements Witness {
         listeners: this.#listeners,
         witness: this,
       };
-      return new AllocHost(`a${place + 1}`, this.#machine(), parts);
+      const host = new AllocHost(`a${place + 1}`, this.newMachine(), parts);
+      host.lacksReservations = this.options.isFoundedByOlder === true && this.options.sync !== undefined && place % 2 === 1;
+      return host;
     });
   }
 
   /** Rates lie anywhere within what the seed allows, dates within a few minutes. */
-  #machine(): MachineClock {
+  newMachine(): MachineClock {
     const random = this.world.fork();
     const ppm = random.below(2 * this.options.skewPpm + 1) - this.options.skewPpm;
     return new MachineClock(this.world, { rate: 1 + ppm / 1e6, wallOffMs: random.below(600_000) - 300_000 });

@@ -50,7 +50,7 @@ export class EverydayFaults {
   }
 
   /** Somebody corrects a date, and then the correction. */
-  jumpTwice({ machine }: StoreHost | AllocHost, random: SeededRandom): boolean {
+  jumpTwice({ machine }: Pick<AllocHost, 'machine'>, random: SeededRandom): boolean {
     const byMs = (random.chance(0.5) ? 1 : -1) * random.below(random.pick([1_000, 60_000, 86_400_000]));
     machine.jump(byMs);
     const rest = random.pick([1, 0.5, 2]);

@@ -41,7 +41,15 @@ export const EVERYDAY_FAULTS = ['addressSwap', 'foreignAddress', 'busyMachines',
 /** In a cluster that an older program founded: an operator ends the upgrade. */
 export const UPGRADE_FAULT = 'levelRaise';
 
-export type FaultKind = (typeof FAULTS)[number] | (typeof LATER_FAULTS)[number] | (typeof EVERYDAY_FAULTS)[number] | typeof UPGRADE_FAULT;
+/** Faults that prepare a rare state on purpose. */
+export const STAGED_FAULTS = ['equalCeilings', 'falseFloor', 'seedsChange', 'replaceStores'] as const;
+
+/** Faults of writers and readers. They have a schedule of their own, so that the other faults do not become rarer. */
+export const APP_FAULTS = ['appKill', 'appPause', 'appSuspend', 'appWallJump', 'writeTimeoutRaise'] as const;
+
+export const ALL_FAULTS = [...FAULTS, ...LATER_FAULTS, ...EVERYDAY_FAULTS, ...STAGED_FAULTS, ...APP_FAULTS, UPGRADE_FAULT] as const;
+
+export type FaultKind = (typeof ALL_FAULTS)[number];
 
 /** One fault of a schedule: its own dice, so that taking others away changes nothing about it. */
 export interface Fault {

@@ -7,7 +7,9 @@ import type { Fault, FaultKind } from './fault-kinds.js';
 import { NetworkFaults } from './network-faults.js';
 import { OperatorFaults } from './operator-faults.js';
 import type { SimProcess } from './process.js';
+import { SectionFaults } from './section-faults.js';
 import type { StoreHost } from './store-host.js';
+import { StoreReplacement } from './store-replacement.js';
 
 /** Whom a fault befalls, and for how long, drawn from its own dice. */
 interface Target {
@@ -24,6 +26,8 @@ export class FaultInjector {
   readonly #disks: DiskFaults;
   readonly #operators: OperatorFaults;
   readonly #everyday: EverydayFaults;
+  readonly #sections: SectionFaults;
+  readonly #replacement: StoreReplacement;
   readonly #onFault: (kind: FaultKind) => void;
   readonly #acts: Readonly<Record<FaultKind, (target: Target) => boolean>>;
 
@@ -33,6 +37,8 @@ export class FaultInjector {
     this.#disks = new DiskFaults(cluster);
     this.#operators = new OperatorFaults(cluster);
     this.#everyday = new EverydayFaults(cluster);
+    this.#sections = new SectionFaults(cluster, this.#operators);
+    this.#replacement = new StoreReplacement(cluster, this.#disks);
     this.#onFault = onFault;
     this.#acts = this.#table();
   }
@@ -54,6 +60,10 @@ export class FaultInjector {
     return this.#cluster.world.nowMs < this.#disks.changingUntilMs;
   }
 
+  get isReplacingStores(): boolean {
+    return this.#replacement.isRunning;
+  }
+
   /** Everything that was done and can be undone is. `only`: the others end and stay down. */
   healAll(only: ReadonlySet<string> | undefined): void {
     const { stores, allocs, clients, keptDown } = this.#cluster;
@@ -70,11 +80,13 @@ export class FaultInjector {
       }
     }
     for (const { process } of clients) process.resume();
+    // A suspend cannot end early, because the monotonic clock would go back.
+    for (const app of this.#cluster.apps) if (app.process?.isPaused === true) app.kill();
   }
 
   #table(): Readonly<Record<FaultKind, (target: Target) => boolean>> {
     const cluster = this.#cluster;
-    const { stores, clients, net } = cluster;
+    const { stores, clients, apps, net } = cluster;
     const [network, disks, operators, everyday] = [this.#network, this.#disks, this.#operators, this.#everyday];
     return {
       storeKill: ({ store, forMs }) => cluster.down(store, forMs, () => store.kill()),
@@ -117,7 +129,7 @@ export class FaultInjector {
       transfer: ({ random, store }) => operators.transfer(random.chance(0.5) ? undefined : store.name),
       grow: ({ random }) => operators.grow(random),
       shrink: ({ random }) => {
-        const tookMs = operators.shrink(random, disks.hurt.length > 0);
+        const tookMs = operators.shrink(random, disks.hurt.length > 0 || this.isReplacingStores);
         if (tookMs > 0) disks.changingUntilMs = cluster.world.nowMs + tookMs;
         return tookMs > 0;
       },
@@ -132,6 +144,18 @@ export class FaultInjector {
       busyMachines: ({ random, forMs }) => everyday.starve(random, forMs),
       wallJumpTwice: ({ random, store, alloc }) => everyday.jumpTwice(random.chance(0.5) ? store : alloc, random),
       clientPause: ({ random, forMs }) => this.#pause(random.pick(clients).process, forMs),
+      equalCeilings: ({ alloc }) => this.#sections.levelCeilings(alloc),
+      falseFloor: ({ random }) => this.#sections.falseFloor(random),
+      seedsChange: () => cluster.secondSet?.move() ?? false,
+      replaceStores: () => this.#replacement.start(),
+      appKill: ({ random, forMs }) => {
+        const app = random.pick(apps);
+        return cluster.down(app, forMs, () => app.kill());
+      },
+      appPause: ({ random, forMs }) => this.#pause(random.pick(apps).process, forMs),
+      appSuspend: ({ random, forMs }) => this.#suspend(random.pick(apps), forMs),
+      appWallJump: ({ random }) => everyday.jumpTwice(random.pick(apps), random),
+      writeTimeoutRaise: () => operators.raiseWriteTimeout(),
     };
   }
 
@@ -143,7 +167,7 @@ export class FaultInjector {
   }
 
   /** The machine sleeps: its monotonic clock stands still. */
-  #suspend({ process, machine }: StoreHost | AllocHost, forMs: number): boolean {
+  #suspend({ process, machine }: Pick<AllocHost, 'process' | 'machine'>, forMs: number): boolean {
     if (!this.#pause(process, forMs)) return false;
     machine.suspended(forMs);
     return true;

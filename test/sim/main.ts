@@ -45,6 +45,8 @@ const TIMED: Partial<SimOptions> = {
   safetyMs: 180_000,
   isBeyondDrift: false,
   isPrimaryStandby: false,
+  keys: undefined,
+  sync: undefined,
 };
 
 const { values } = parseArgs({

@@ -26,6 +26,10 @@ export class SimNet {
   readonly world: World;
   /** Hears of a call that was carried out and whose caller never heard of it: sent when, at which path, with which request. */
   onUnheard: (sentMs: number, path: string, request: unknown) => void = () => undefined;
+  /** Hears of a frame whose reservation columns a server of release 0.1.0 ignored. */
+  onIgnoredColumns: () => void = () => undefined;
+  /** Only `admitted` can reach `host`. This is no fault, so it is never healed. */
+  firewall: { readonly host: string; readonly admitted: string } | undefined;
   readonly #random: SeededRandom;
   readonly #cuts = new Map<string, number>();
   readonly #clogs = new Map<string, number>();
@@ -91,6 +95,7 @@ export class SimNet {
   }
 
   isOpen(from: string, to: string): boolean {
+    if (to === this.firewall?.host && from !== this.firewall.admitted) return false;
     return this.#cuts.size === 0 || from === to || !this.#cuts.has(linkOf(from, to));
   }
 

@@ -58,7 +58,8 @@ export class NetworkFaults {
   }
 
   #sides(random: SeededRandom): { readonly left: readonly string[]; readonly right: readonly string[] } {
-    const { stores, allocs, clients } = this.#cluster;
+    const { stores, allocs, apps } = this.#cluster;
+    const clients = [...this.#cluster.clients, ...apps];
     const namesOf = (hosts: readonly { readonly name: string }[]): string[] => hosts.map(({ name }) => name);
     const everybody = namesOf([...stores, ...allocs, ...clients]);
     const shape = random.below(5);

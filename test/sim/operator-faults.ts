@@ -1,5 +1,6 @@
 import { SeqError } from '../../src/base/errors.js';
 import { parseAllocId, toSectionId } from '../../src/model/ids.js';
+import { keySectionCountOf } from '../../src/model/keys.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
@@ -11,6 +12,8 @@ const SHRINK_MS = 20_000;
 /** Between two stores that are upgraded, in ms; and how long a new leader takes to know every AllocSvr. */
 const RESTART_EVERY_MS = 2_000;
 const INFORMED_MS = 11_000;
+
+const RAISED_WRITE_TIMEOUT_MAX_MS = 6_000;
 
 /** What operators do to a cluster, at the worst of times. */
 export class OperatorFaults {
@@ -41,11 +44,19 @@ export class OperatorFaults {
     const { leader, stores } = this.#cluster;
     if (leader === undefined || leader.raft.confState.voters.length <= 2 || isHurt) return 0;
     const host = random.pick(stores.filter(({ name }) => leader.state.members.some((member) => member.name === name)));
+    if (!this.#staysReachableWithout(host)) return 0;
     this.#cluster.ask(`remove ${host.name}`, async (at) => {
       await at.members.remove(host.name);
       host.isRemoved = true;
     });
     return SHRINK_MS;
+  }
+
+  /** An operator does not remove the last store that some AllocSvr has heard of. */
+  #staysReachableWithout(host: StoreHost): boolean {
+    const cluster = this.#cluster;
+    const others = cluster.stores.filter((other) => other !== host && cluster.leader?.state.members.some(({ name }) => name === other.name));
+    return cluster.options.learnsStores !== true || others.some((other) => cluster.founders.includes(other) || cluster.isInAllTables(other));
   }
 
   /** The process comes back as a later version of the program. */
@@ -59,6 +70,10 @@ export class OperatorFaults {
   raiseLevel(): boolean {
     const { stores, leader, world } = this.#cluster;
     if (leader === undefined || leader.state.level > 0) return false;
+    for (const host of this.#cluster.allocs.filter(({ lacksReservations }) => lacksReservations)) {
+      host.lacksReservations = false;
+      this.#cluster.down(host, 100, () => host.drain());
+    }
     const older = stores.filter(({ isUp, isFirstRun }) => isUp && isFirstRun);
     for (const [at, host] of older.entries())
       world.after(at * RESTART_EVERY_MS, `${host.name} is upgraded`, () => void this.#cluster.down(host, 100, () => host.kill()));
@@ -70,10 +85,14 @@ export class OperatorFaults {
 
   /** Moves sections, as `seqctl section move` does. */
   move(random: SeededRandom): boolean {
-    const { allocs, options } = this.#cluster;
-    const first = random.below(options.sectionCount);
-    const to = random.pick(allocs).name;
-    const sectionCount = 1 + random.below(options.sectionCount - first);
+    const { allocs, options, leader } = this.#cluster;
+    const allCount = options.sectionCount + keySectionCountOf(leader?.state.cluster?.keySlots);
+    const first = random.below(allCount);
+    this.moveTo(random.pick(allocs).name, { first, sectionCount: 1 + random.below(allCount - first) });
+    return true;
+  }
+
+  moveTo(to: string, { first, sectionCount }: { readonly first: number; readonly sectionCount: number }): void {
     this.#cluster.ask('move', async (leader) => {
       const { state } = leader;
       const target = state.allocs.find(({ id }) => id === to);
@@ -82,6 +101,14 @@ export class OperatorFaults {
       const guard = { arbiterTerm: leader.raft.term, basedOn: state.version };
       await leader.propose({ type: 'planMove', ...guard, runs: [run], reason: 'operator', atMs: 0 });
     });
+  }
+
+  /** Triples the write timeout, up to a limit that keeps the end of a run short. */
+  raiseWriteTimeout(): boolean {
+    const { leader, lowestWriteTimeoutMs } = this.#cluster;
+    const writeTimeoutMs = Math.min(RAISED_WRITE_TIMEOUT_MAX_MS, lowestWriteTimeoutMs * 3);
+    if (leader === undefined || writeTimeoutMs <= lowestWriteTimeoutMs) return false;
+    this.#cluster.ask('write timeout', (at) => at.propose({ type: 'raiseWriteTimeout', writeTimeoutMs, reason: 'operator', atMs: 0 }));
     return true;
   }
 

@@ -1,5 +1,6 @@
+import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.js';
 import { SeededRandom } from '../unit/seeded-random.js';
-import { EVERYDAY_FAULTS, FAULTS, type FaultKind, LATER_FAULTS, UPGRADE_FAULT } from './fault-kinds.js';
+import { APP_FAULTS, EVERYDAY_FAULTS, FAULTS, type FaultKind, LATER_FAULTS, STAGED_FAULTS, UPGRADE_FAULT } from './fault-kinds.js';
 
 /** Everything that a seed decides before its world begins. Printed with each failure; a run follows from it and the seed alone. */
 export interface SimOptions {
@@ -46,6 +47,41 @@ export interface SimOptions {
   readonly isFoundedByOlder?: boolean;
   /** After it only a majority of the StoreSvrs and half of the AllocSvrs are healed; the others stay as they are. */
   readonly healsCoreOnly: boolean;
+  /** The config of the AllocSvrs names only the founders. Absent in older saved runs, where it names the spares too. */
+  readonly learnsStores?: boolean;
+  /** Absent: the run uses no keys. */
+  readonly keys?: KeyOptions | undefined;
+  /** Absent in older saved runs, which have no writers and readers. */
+  readonly sync?: SyncOptions | undefined;
+}
+
+export interface KeyOptions {
+  readonly slotCount: number;
+  readonly slotsPerSection: number;
+  /** From this moment an operator tries to enable keys. Absent: the cluster is founded with them. */
+  readonly enableAtMs?: number;
+}
+
+/** The client method that a reader uses. */
+export const READER_STYLES = ['follow', 'watch', 'stable', 'stability'] as const;
+export type ReaderStyle = (typeof READER_STYLES)[number];
+
+/** The writers and readers of a run. */
+export interface SyncOptions {
+  /** Set at bootstrap. A cluster that an older program founded has the default instead. */
+  readonly writeTimeoutMs: number;
+  /** The mean rate of each writer. */
+  readonly writesPerSecond: number;
+  /** The share of writes that use `next` or `advance` instead of a reservation. */
+  readonly plainShare: number;
+  /** The share of inserts that are slow, late, of unknown outcome, or cut short by the writer's death. */
+  readonly troubleShare: number;
+  /** Small limits for the AllocSvrs, so that a light load reaches them. Absent: the product's own. */
+  readonly limits?: Partial<typeof STABILITY_LIMITS>;
+  /** One more reader has so many watches that a new owner spreads their wake-ups. */
+  readonly hasCrowd?: boolean;
+  readonly readers: readonly ReaderStyle[];
+  readonly faults: readonly FaultKind[];
 }
 
 /** A swarm: each seed turns a random part of everything on, at random rates (Groce et al., "Swarm Testing"). */
@@ -54,6 +90,7 @@ export function drawOptions(seed: number, overrides: Partial<SimOptions> = {}): 
   // What came later has dice of its own, so that a seed keeps the rest of its world.
   const later = new SeededRandom(seed ^ 0x1a7e);
   const everyday = new SeededRandom(seed ^ 0xda7);
+  const staged = new SeededRandom(seed ^ 0x57a6ed);
   const isFoundedByOlder = new SeededRandom(seed ^ 0x1e7e1).chance(0.4);
   const between = (from: number, to: number): number => from + random.below(to - from + 1);
   const oneOf = <Value>(...values: readonly Value[]): Value => random.pick(values);
@@ -102,6 +139,7 @@ export function drawOptions(seed: number, overrides: Partial<SimOptions> = {}): 
       ...FAULTS.filter(() => random.chance(0.4)),
       ...LATER_FAULTS.filter(() => later.chance(0.4)),
       ...EVERYDAY_FAULTS.filter(() => everyday.chance(0.25)),
+      ...STAGED_FAULTS.filter(() => staged.chance(0.15)),
       ...(isFoundedByOlder ? ([UPGRADE_FAULT] as const) : []),
     ],
     isFoundedByOlder,
@@ -109,6 +147,33 @@ export function drawOptions(seed: number, overrides: Partial<SimOptions> = {}): 
     safetyMs: oneOf(10_000, 30_000, 90_000),
     healsCoreOnly: random.chance(0.3),
     advanceShare: later.pick([0, 0, 0.05, 0.2]),
+    learnsStores: true,
+    keys: drawKeys(new SeededRandom(seed ^ 0x6e75000), isFoundedByOlder),
+    sync: drawSync(new SeededRandom(seed ^ 0x5c0000)),
   };
   return { ...options, ...overrides };
+}
+
+/** Most runs have fewer slots than keys, so that keys share counters. */
+function drawKeys(random: SeededRandom, isFoundedByOlder: boolean): KeyOptions | undefined {
+  if (random.chance(0.4)) return undefined;
+  const slotCount = random.pick([1, 3, 5, 100_000]);
+  const slots = { slotCount, slotsPerSection: Math.ceil(slotCount / random.pick([1, 2, 3])) };
+  return isFoundedByOlder || random.chance(0.4) ? { ...slots, enableAtMs: random.below(15_000) } : slots;
+}
+
+function drawSync(random: SeededRandom): SyncOptions {
+  const limit = (): number => random.pick([1, 2, 1_000]);
+  return {
+    writeTimeoutMs: random.pick([200, 1_000, 1_000, 4_000]),
+    writesPerSecond: random.pick([0.3, 1, 2]),
+    plainShare: random.pick([0, 0, 0.1, 0.4]),
+    troubleShare: random.pick([0.05, 0.2, 0.5]),
+    readers: [random.pick(['follow', 'watch']), random.pick(['stable', 'stability'])],
+    faults: APP_FAULTS.filter(() => random.chance(0.5)),
+    ...(random.chance(0.3) && {
+      limits: { openPerCounterMax: limit(), openMax: limit(), endedMax: limit(), tracksMax: limit() - 1, plainHoldsMax: limit() },
+    }),
+    hasCrowd: random.chance(0.15),
+  };
 }

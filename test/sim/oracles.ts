@@ -14,6 +14,7 @@ export type ViolationKind =
   | 'uniqueness'
   | 'order'
   | 'current'
+  | 'reading'
   | 'ceiling'
   | 'twoOwners'
   | 'wentBack'
@@ -36,6 +37,7 @@ interface Seen {
 
 interface Committed {
   readonly epoch: number;
+  readonly base: bigint;
   readonly maxSeq: bigint;
   /** The highest maxSeq of the epoch: a release lowers it. */
   readonly highest: bigint;
@@ -47,6 +49,7 @@ export class Oracles {
   readonly #allocs: () => readonly AllocHost[];
   readonly #report: (kind: ViolationKind, why: string) => void;
   readonly #holdsLeases: boolean;
+  readonly #reached: ((situation: string) => void) | undefined;
   readonly #seen = new Map<string, Seen>();
   /** Term of each committed entry, by index. */
   readonly #terms = new Map<number, number>();
@@ -64,7 +67,9 @@ export class Oracles {
     readonly report: (kind: ViolationKind, why: string) => void;
     /** Clock rates stay within the bound that leases allow for. */
     readonly holdsLeases: boolean;
+    readonly reached?: (situation: string) => void;
   }) {
+    this.#reached = options.reached;
     this.#stores = options.stores;
     this.#allocs = options.allocs;
     this.#report = options.report;
@@ -99,6 +104,8 @@ export class Oracles {
             'ceiling',
             `${host.name}: section ${section} has ceiling ${maxSeq} in epoch ${epoch}, committed is ${committed?.highest ?? 'nothing'} in ${committed?.epoch ?? 'none'}`,
           );
+        if (allocator.isOpen && epoch === committed?.epoch && trueMax < committed.base)
+          this.#report('wentBack', `${host.name}: section ${section} stands at ${trueMax} in epoch ${epoch}, below its base ${committed.base}`);
         if (!isServing || !allocator.isOpen) continue;
         const other = holders.get(section);
         if (other !== undefined && this.#holdsLeases) this.#report('twoOwners', `section ${section} is served by ${other} and ${host.name}`);
@@ -172,7 +179,22 @@ export class Oracles {
         this.#report('wentBack', `section ${section}, epoch ${epoch}: max_seq ${maxSeq} after ${before.maxSeq}`);
       if (base > maxSeq) this.#report('wentBack', `section ${section}: base ${base} above max_seq ${maxSeq}`);
       const highest = before !== undefined && before.epoch === epoch && before.highest > maxSeq ? before.highest : maxSeq;
-      return { epoch, maxSeq, highest };
+      return { epoch, base, maxSeq, highest };
     });
+    if (hasEqualCeilings(state.sections)) this.#reached?.('sections.equalCeilings');
   }
+}
+
+/** Whether two neighbours differ only in their base. A store that sends them as one range makes numbers repeat. */
+function hasEqualCeilings(sections: StoreNode['state']['sections']): boolean {
+  return sections.some(({ owner, epoch, base, maxSeq }, at) => {
+    const right = sections[at + 1];
+    return (
+      owner !== undefined &&
+      right?.maxSeq === maxSeq &&
+      right.base !== base &&
+      right.epoch === epoch &&
+      right.owner?.incarnation === owner.incarnation
+    );
+  });
 }

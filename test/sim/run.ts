@@ -1,7 +1,9 @@
 import { InvariantError } from '../../src/base/assert.js';
+import { stableAfterMsOf } from '../../src/model/stable.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import type { Operation } from '../../src/verify/history.js';
+import type { AnyOperation } from '../../src/verify/history.js';
 import { SimCluster } from './cluster.js';
+import { type CounterId, KEYS, keySlotsOf, showCounter } from './counter-id.js';
 import type { Fault } from './fault-kinds.js';
 import { FaultInjector } from './faults.js';
 import { OnlineCheck } from './online-check.js';
@@ -13,8 +15,10 @@ import { TimeStandsStill } from './world.js';
 /** A cluster that has not served everybody after so long without faults never will, in ms. */
 const START_LIMIT_MS = 120_000;
 const LIVENESS_LIMIT_MS = 180_000;
-/** After the last call everything that is on its way arrives, in ms. */
+/** Every call ends within this time, in ms. */
 const QUIET_MS = 6_000;
+/** What a reader may need beyond the write timeout: a call that times out, a long poll and the pauses after them. */
+const READER_SLACK_MS = 10_000;
 /** A run that shows more than this is broken enough. */
 const VIOLATIONS_MAX = 5;
 
@@ -31,7 +35,9 @@ export interface SimResult {
   /** How often each situation was reached. */
   readonly situations: ReadonlyMap<string, number>;
   readonly recent: readonly string[];
-  readonly operations: readonly Operation[];
+  readonly operations: readonly AnyOperation[];
+  /** The longest time for which a reader trailed a number before the cluster was healed. */
+  readonly readerLagMs: number;
 }
 
 /** One run: a warm-up, faults, healing, and then everybody must be served again. Everything follows from the options. `onLine` hears each event of the product. */
@@ -54,24 +60,28 @@ class Run {
   readonly #injector: FaultInjector;
   readonly #violations: Violation[] = [];
   readonly #situations = new Map<string, number>();
+  #readerLagMs = 0;
 
   constructor(options: SimOptions, schedule: readonly Fault[], onLine: ((line: string) => void) | undefined) {
     this.#options = options;
     this.#schedule = schedule;
     const report = (kind: ViolationKind, why: string): void => this.#report(kind, why);
+    const reached = (name: string): void => this.#reached(name);
     this.#cluster = new SimCluster(options, {
       onBug: (name, error) => this.#report('bug', `${name}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`),
       onOperation: (operation) => this.#online.check(operation),
-      onSituation: (name) => this.#reached(name),
+      onMissed: (why) => report('reading', why),
+      onSituation: reached,
       onEvent: (name, event) => onLine?.(`${this.#cluster.world.nowMs.toFixed(1)} ${name} ${JSON.stringify(event, withBigints)}`),
     });
     this.#oracles = new Oracles({
       stores: () => this.#cluster.stores,
       allocs: () => this.#cluster.allocs,
       report,
+      reached,
       holdsLeases: !options.isBeyondDrift,
     });
-    this.#online = new OnlineCheck({ report, holdsOrder: (operation) => this.#holdsOrder(operation) });
+    this.#online = new OnlineCheck({ report, reached, keySlots: keySlotsOf(options), holdsOrder: (operation) => this.#holdsOrder(operation) });
     this.#injector = new FaultInjector(this.#cluster, (kind) => this.#reached(`fault.${kind}`));
   }
 
@@ -88,13 +98,22 @@ class Run {
     for (const fault of this.#schedule) world.after(fault.atMs, 'fault', () => this.#injector.inject(fault));
     await this.#go(this.#options.safetyMs);
     if (this.#violations.length > 0) return;
+    this.#readerLagMs = this.#cluster.reading.longestLagMs;
     this.#injector.healAll(this.#core());
-    if (!(await this.#untilServed(LIVENESS_LIMIT_MS))) {
+    const healedMs = world.nowMs;
+    if (this.#injector.isReplacingStores) await this.#go(LIVENESS_LIMIT_MS, () => !this.#injector.isReplacingStores);
+    if (this.#injector.isReplacingStores) return this.#report('stuck', `the stores could not be replaced: ${this.#showNodes()}`);
+    if (!(await this.#untilServed(LIVENESS_LIMIT_MS, this.#cluster.reading.countersBehind))) {
       if (this.#violations.length === 0) this.#report('stuck', this.#whatIsMissing());
       return;
     }
-    for (const client of this.#cluster.clients) client.stop();
-    await this.#go(QUIET_MS);
+    const { clients, apps } = this.#cluster;
+    for (const client of clients) client.stop();
+    await this.#untilRead(healedMs);
+    await this.#go(QUIET_MS, () => clients.every(({ isCalling }) => !isCalling));
+    // A stream that ends reports its unanswered operations to the history.
+    for (const { process } of [...clients, ...apps]) process?.kill();
+    if (this.#violations.length > 0) return;
     this.#checkWhole();
   }
 
@@ -113,6 +132,7 @@ class Run {
       situations: this.#situations,
       recent: world.recent.map(({ atMs, kind }) => `${atMs.toFixed(3)} ${kind}`),
       operations,
+      readerLagMs: this.#readerLagMs,
     };
   }
 
@@ -128,16 +148,38 @@ class Run {
     }
   }
 
-  /** Runs until `next` has been answered for each uid, from now on. False: that did not come within the limit, or something broke. */
-  async #untilServed(limitMs: number): Promise<boolean> {
-    const { uids, wanted } = this.#cluster;
-    for (const uid of uids) wanted.add(uid);
+  /** Runs until `next` has been answered for each uid, each key and `others`, from now on. False: that did not come within the limit, or something broke. */
+  async #untilServed(limitMs: number, others: readonly CounterId[] = []): Promise<boolean> {
+    const { uids, wanted, hasKeySlots } = this.#cluster;
+    for (const counter of [...uids, ...KEYS, ...others]) if (hasKeySlots || typeof counter === 'bigint') wanted.add(counter);
     await this.#go(limitMs, () => wanted.size === 0);
     return this.#violations.length === 0 && wanted.size === 0;
   }
 
+  /** While the writers go on, every reader must pass all numbers that were handed out by `atMs`. */
+  async #untilRead(atMs: number): Promise<void> {
+    const { reading, apps, allocs } = this.#cluster;
+    if (apps.length === 0) return;
+    const stableAfterMs = Math.max(...allocs.map(({ node }) => (node?.table === undefined ? 0 : stableAfterMsOf(node.table))));
+    // A backward step of the date may restart a wait once.
+    const limitMs = (2 * stableAfterMs + READER_SLACK_MS) / (1 - this.#options.skewPpm / 1e6);
+    await this.#go(limitMs, () => reading.cursorBehind(atMs) === undefined);
+    const cursor = reading.cursorBehind(atMs);
+    if (cursor === undefined || this.#violations.length > 0) return;
+    const { reader, counter, after, unread } = cursor;
+    this.#report(
+      'stuck',
+      `${showCounter(counter)}: ${reader} stands at ${after}, below ${unread[0]?.seq}, after ${limitMs.toFixed(0)} ms of service`,
+    );
+  }
+
   #whatIsMissing(): string {
-    const { wanted, stores, allocs, leader } = this.#cluster;
+    const counters = [...this.#cluster.wanted].slice(0, 5).map(showCounter);
+    return `${LIVENESS_LIMIT_MS} ms after healing, ${counters.join(', ')} are not served: ${this.#showNodes()}`;
+  }
+
+  #showNodes(): string {
+    const { stores, allocs, leader } = this.#cluster;
     const storeWords = stores.map(({ name, node, disk, isUp }) =>
       node === undefined
         ? `${name} ${isUp ? 'starting' : 'down'}${disk.quarantine === undefined ? '' : ' quarantined'}`
@@ -147,7 +189,7 @@ class Run {
       node === undefined ? `${name} ${isUp ? 'starting' : 'down'}` : `${name} ${node.sectionCount} sections`,
     );
     const leaderWord = leader === undefined ? 'no leader' : `leader ${leader.identity.nodeId}`;
-    return `${LIVENESS_LIMIT_MS} ms after healing uids ${[...wanted].slice(0, 5).join(', ')} are not served: ${leaderWord}; ${[...storeWords, ...allocWords].join('; ')}`;
+    return `${leaderWord}; ${[...storeWords, ...allocWords].join('; ')}`;
   }
 
   /** A majority that can go on, and half of the AllocSvrs; undefined: everybody is healed. */
@@ -168,7 +210,7 @@ class Run {
   }
 
   /** A call's order is promised when the clocks are within their bound, and always when it is STRICT. */
-  #holdsOrder({ client }: Operation): boolean {
+  #holdsOrder({ client }: AnyOperation): boolean {
     return !this.#options.isBeyondDrift || client.endsWith('!');
   }
 

@@ -2,8 +2,16 @@ import { SeededRandom } from '../unit/seeded-random.js';
 import type { Fault } from './fault-kinds.js';
 import type { SimOptions } from './options.js';
 
+/** The mean time between two faults of writers and readers. */
+const APP_FAULT_EVERY_MS = 6_000;
+
 /** The faults of a run, in order, each with dice of its own. */
 export function drawSchedule(options: SimOptions): readonly Fault[] {
+  const ofApps = { ...options, seed: options.seed ^ 0xa990000, faults: options.sync?.faults ?? [], faultEveryMs: APP_FAULT_EVERY_MS };
+  return [...drawFaults(options), ...drawFaults(ofApps)].sort((one, other) => one.atMs - other.atMs);
+}
+
+function drawFaults(options: SimOptions): readonly Fault[] {
   const random = new SeededRandom(options.seed ^ 0xfa17);
   const faults: Fault[] = [];
   if (options.faults.length === 0) return faults;

@@ -24,6 +24,9 @@ const BROKEN_CLOCKS: Partial<SimOptions> = {
   faults: ['allocPause', 'partition', 'oneWay', 'lateReplies', 'allocKill'],
   faultEveryMs: 2_000,
   safetyMs: 30_000,
+  learnsStores: false,
+  keys: undefined,
+  sync: undefined,
 };
 const CORPUS = join(projectRoot, 'test', 'sim', 'corpus');
 
@@ -49,7 +52,7 @@ describe('a simulated cluster under faults', function () {
   });
 
   it('plays the same seed in the same way, to the last event', async () => {
-    for (const seed of [4, 7]) {
+    for (const seed of [1, 4]) {
       const [one, other] = [await simulate(drawOptions(seed)), await simulate(drawOptions(seed))];
       expect(other.hash, `seed ${seed}`).to.equal(one.hash);
       expect(other.eventCount).to.equal(one.eventCount);
@@ -57,7 +60,7 @@ describe('a simulated cluster under faults', function () {
   });
 
   it('plays another seed in another way', async () => {
-    expect((await simulate(drawOptions(7))).hash).not.to.equal((await simulate(drawOptions(8))).hash);
+    expect((await simulate(drawOptions(1))).hash).not.to.equal((await simulate(drawOptions(2))).hash);
   });
 
   it('finds two owners when clocks leave the bound that a run says they keep, and the faults that it takes', async () => {

@@ -1,7 +1,8 @@
-import { SeqError } from '../../src/base/errors.js';
+import { optional, SeqError } from '../../src/base/errors.js';
 import { arbiterRole } from '../../src/daemon/arbiter.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import type { Geometry } from '../../src/model/geometry.js';
+import type { KeySlots } from '../../src/model/keys.js';
 import type { LeaseTerms } from '../../src/model/lease.js';
 import { QuarantineServer } from '../../src/store/api/quarantine-server.js';
 import type { ConfiguredMember } from '../../src/store/bootstrap.js';
@@ -27,6 +28,8 @@ export interface StoreSettings {
   readonly geometry: Geometry;
   readonly lease: LeaseTerms;
   readonly raiseBy: bigint;
+  readonly keySlots: KeySlots | undefined;
+  readonly writeTimeoutMs: number | undefined;
   readonly heartbeatMs: number;
   readonly electionMinMs: number;
   readonly keepLogEntries: number;
@@ -143,7 +146,7 @@ export class StoreHost {
     const onFatal = (error: unknown): void => this.#ended(process, error);
     const opened = await DiskStorage.open(dataDir, begin, onFatal, this.disk.mountedBy(process));
     if (!process.isAlive) return;
-    const { geometry, lease, raiseBy, heartbeatMs, electionMinMs, keepLogEntries, isFoundedByOlder } = this.#settings;
+    const { geometry, lease, raiseBy, keySlots, writeTimeoutMs, heartbeatMs, electionMinMs, keepLogEntries, isFoundedByOlder } = this.#settings;
     const server = await StoreServer.serve(
       {
         name: this.name,
@@ -152,7 +155,7 @@ export class StoreHost {
         advertise: this.address,
         peerAdvertise: this.peerAddress,
         members: this.#members,
-        bootstrap: { geometry, lease, raiseBy },
+        bootstrap: { geometry, lease, raiseBy, ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) },
         heartbeatMs,
         electionMinMs,
         keepLogEntries,

@@ -1,5 +1,7 @@
 import { EventEmitter } from 'node:events';
 import { type Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
+import type { OpsFrame } from '../../src/rpc/codec/exchange.js';
+import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { UnheardFrames } from './unheard-frames.js';
 import { encode, type Ends, hostOf, type SimChannel, type SimServer, statusError, type StreamHandler } from './wire.js';
 
@@ -284,6 +286,12 @@ export function openStream(channel: SimChannel, method: MethodDefinition<unknown
   return client;
 }
 
+function frameAsReadBy({ dialect, net }: Ends, frame: OpsFrame): OpsFrame {
+  if (dialect.lacksReservations !== true || frame.kinds === undefined) return frame;
+  net.onIgnoredColumns();
+  return { ...frame, kinds: undefined, reservationIds: undefined };
+}
+
 function serverOf({ stream }: { readonly stream: ServerStream & { ends?: Ends } }): Ends {
   return stream.ends as Ends;
 }
@@ -357,7 +365,8 @@ function accept(parts: {
       stream.receive(() => {
         if (stream.destroyed) return;
         unheard?.taken(bytes);
-        stream.emit('data', definition.requestDeserialize(bytes));
+        const message = definition.requestDeserialize(bytes);
+        stream.emit('data', unheard === undefined ? message : frameAsReadBy(server.ends, message as OpsFrame));
       }),
     onBroken: broken,
   });
@@ -368,7 +377,11 @@ function accept(parts: {
     down.end();
     afterOpen(server.ends, ends, () => ends.process.input(0, 'reset', () => over(statusError(status.UNAVAILABLE, 'read ECONNRESET'))));
   });
-  stream.onWrite = (message, onTaken) => down.send(encode(definition.responseSerialize(message), server.ends.dialect, method.path), onTaken);
+  const isWatch = method.path.endsWith('SeqService/Watch');
+  stream.onWrite = (message, onTaken) => {
+    if (isWatch) server.ends.dialect.onWatchResponse?.(message as WatchCountersResponse);
+    down.send(encode(definition.responseSerialize(message), server.ends.dialect, method.path), onTaken);
+  };
   stream.onFinish = (error) => {
     if (stream.destroyed) return;
     stream.destroyed = true;

@@ -1,4 +1,4 @@
-import { decodeOpsFrame, decodeOpsReply, type OpsFrame } from '../../src/rpc/codec/exchange.js';
+import { decodeOpsFrame, decodeOpsReply, OP_KIND, type OpsFrame } from '../../src/rpc/codec/exchange.js';
 
 /** An operation that asked for numbers. */
 export interface UnheardOp {
@@ -36,6 +36,11 @@ export class UnheardFrames {
     const frame = decodeOpsFrame(bytes);
     const sentMs = this.#sentMs.get(frame.id) ?? 0;
     this.#sentMs.delete(frame.id);
+    // Only an exact `current` needs to be explained by a lost number, and that of a key is never exact.
+    if (frame.keys !== undefined) return;
+    // write() may discard a reserved number that did arrive, without telling its caller.
+    for (let place = 0; place < frame.opCount; place++)
+      if (frame.kinds?.low(place) === OP_KIND.reserve) this.#tell(sentMs, [{ uid: frame.uids.big(place), count: 1 }]);
     const taken = { frame, sentMs, answered: new Set<number>() };
     if (this.#isOver) this.#unheard(taken);
     else this.#taken.set(frame.id, taken);

@@ -1,6 +1,7 @@
 import { Metadata, type MethodDefinition, type ServiceError, status } from '@grpc/grpc-js';
 import { SeqError } from '../../src/base/errors.js';
 import type { CallOptions, Channel } from '../../src/rpc/client/channel.js';
+import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import { type CallTarget, setTarget } from '../../src/rpc/misdirected.js';
 import type { RpcServer, ServeOptions } from '../../src/rpc/server/server.js';
 import { errorFromWire } from '../../src/rpc/status.js';
@@ -16,7 +17,13 @@ const FIELD_OF_LATER = Buffer.from([0xfa, 0x7d, 0x03, 0x6e, 0x65, 0x77]);
 export interface Dialect {
   /** It runs a later version of the program, whose messages have a field more. */
   readonly isUpgraded: boolean;
+  /** It answers like release 0.1.0: it lacks the methods for readers, and ignores their columns in a frame. */
+  readonly lacksReservations?: boolean;
+  /** Sees each response that the process sends on a Watch stream. */
+  onWatchResponse?(response: WatchCountersResponse): void;
 }
+
+const RESERVATION_METHODS = /SeqService\/(Reserve|Settle|Stable|Watch)$/;
 
 /** Everything that listens, by `host:port`. */
 export type Listeners = Map<string, SimServer>;
@@ -64,7 +71,7 @@ export class SimServer implements RpcServer {
   }
 
   methodAt(path: string): { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown } | undefined {
-    return this.#methods.get(path);
+    return this.ends.dialect.lacksReservations === true && RESERVATION_METHODS.test(path) ? undefined : this.#methods.get(path);
   }
 
   /** `onCut` is called if this server ends before the returned function was. */

@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import type { Operation, Outcome } from '../../../src/verify/history.js';
+import type { AnyOperation, Operation, Outcome } from '../../../src/verify/history.js';
 import { OnlineCheck } from '../../sim/online-check.js';
 
 /** A `next` of uid 1 from `invokedNs` to `returnedNs`. */
@@ -11,9 +11,13 @@ function numbers(first: bigint, last = first): Outcome {
   return { type: 'numbers', first, last };
 }
 
-function reportsOf(operations: readonly Operation[], holdsOrder: (operation: Operation) => boolean = () => true): string[] {
+function reportsOf(operations: readonly AnyOperation[], holdsOrder: (operation: AnyOperation) => boolean = () => true): string[] {
   const reports: string[] = [];
-  const check = new OnlineCheck({ report: (kind) => reports.push(kind), holdsOrder });
+  const check = new OnlineCheck({
+    report: (kind) => reports.push(kind),
+    holdsOrder,
+    keySlots: { slotCount: 1, slotsPerSection: 1, secret: new Uint8Array(16) },
+  });
   for (const operation of operations) check.check(operation);
   return reports;
 }
@@ -21,6 +25,13 @@ function reportsOf(operations: readonly Operation[], holdsOrder: (operation: Ope
 describe('the check of answers as they come', () => {
   it('finds nothing in numbers that rise, with gaps, or that overlap in time and come in any order', () => {
     expect(reportsOf([next(numbers(1n), [1, 2]), next(numbers(5n, 9n), [3, 6]), next(numbers(3n), [2, 7])])).to.deep.equal([]);
+  });
+
+  it('treats the keys of one slot as one counter, which is not that of any uid', () => {
+    const ofUid = next(numbers(1n), [1, 2]);
+    const ofKey = (key: string): AnyOperation => ({ ...ofUid, uid: undefined, key });
+    expect(reportsOf([ofUid, ofKey('1')])).to.deep.equal([]);
+    expect(reportsOf([ofKey('1'), ofKey('2')])).to.deep.equal(['uniqueness']);
   });
 
   it('reports a number that was handed out twice, within a range too, also where no order is promised', () => {

@@ -116,6 +116,12 @@ describe('the checks of a simulated site', () => {
     expect(at({ maxSeq: 10n, trueMax: 10n })).to.deep.equal([]);
   });
 
+  it('report an owner whose counters begin below the committed base', () => {
+    const stores = [{ ...SOUND, sections: [{ ...SECTION, base: 6n }] }];
+    expect(reportsOf([{ stores, allocs: [{ name: 'a1', leftMs: 10, trueMax: 5n }] }])).to.deep.equal(['wentBack']);
+    expect(reportsOf([{ stores, allocs: [{ name: 'a1', leftMs: 10, trueMax: 6n }] }])).to.deep.equal([]);
+  });
+
   it('report two owners with valid leases, unless the clocks of the run are out of their bound', () => {
     const allocs: AllocView[] = [
       { name: 'a1', leftMs: 1 },

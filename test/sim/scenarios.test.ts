@@ -1,0 +1,136 @@
+import { expect } from 'chai';
+import { stableAfterMsOf } from '../../src/model/stable.js';
+import { SimCluster } from './cluster.js';
+import type { Fault, FaultKind } from './fault-kinds.js';
+import { CALM } from './net.js';
+import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
+import { type SimResult, simulate } from './run.js';
+
+/** The product's default timing, on a network that does nothing wrong. */
+const ORDINARY = {
+  storeCount: 3,
+  allocCount: 3,
+  clientCount: 2,
+  sectionCount: 6,
+  uidsPerSection: 100,
+  uidCount: 6,
+  raiseBy: 10_000,
+  leaseMs: 2_600,
+  driftPpm: 85_000,
+  marginMs: 100,
+  renewEveryMs: 500,
+  heartbeatMs: 100,
+  electionMinMs: 500,
+  callsPerSecond: 3,
+  net: CALM,
+  diskMs: 0.5,
+  skewPpm: 0,
+  isBeyondDrift: false,
+  isFoundedByOlder: false,
+  healsCoreOnly: false,
+  faults: [],
+  safetyMs: 10_000,
+  keys: undefined,
+  sync: undefined,
+} satisfies Partial<SimOptions>;
+const SYNC: SyncOptions = { writeTimeoutMs: 2_000, writesPerSecond: 2, plainShare: 0, troubleShare: 0, readers: ['watch', 'watch'], faults: [] };
+
+/** Two attempts that go to the wrong store take 250 ms each. The rest is for the queues of starved processes. */
+const FIRST_RENEWAL_MAX_MS = 600;
+
+describe('fixed scenarios of a simulated cluster', function () {
+  this.timeout(120_000);
+
+  it(`starved CPU, leader killed: every AllocSvr renews within ${FIRST_RENEWAL_MAX_MS} ms of the new leader`, async () => {
+    for (const isSilent of [false, true]) {
+      for (let seed = 1; seed <= 4; seed++) {
+        const tookMs = await firstRenewalsAfterMs(seed, { isSilent });
+        expect(tookMs, `seed ${seed}, silent: ${isSilent}`).to.be.at.most(FIRST_RENEWAL_MAX_MS);
+      }
+    }
+  });
+
+  it('all stores replaced: AllocSvrs learn the new addresses, and find them again after a restart', async () => {
+    const { situations } = await play('replaceStores', 10_000);
+    expect(situations.get('stores.foundBySavedAddress')).to.be.at.least(1);
+  });
+
+  it('all seeds of another set dead: clients learn the new ones from the home set', async () => {
+    expect((await play('seedsChange', 4_000)).situations.get('sets.servedAtNewSeed')).to.be.at.least(1);
+  });
+
+  it('a suspect section is sealed while its owner asks the store: the owner goes on', async () => {
+    const { situations } = await play('falseFloor', 1_500);
+    expect(situations.get('sections.suspectSealed')).to.be.at.least(1);
+    expect(situations.get('alloc.fatal')).to.equal(undefined);
+  });
+
+  it('neighbouring sections with equal ceilings keep their own bases', async () => {
+    const { situations } = await play('equalCeilings', 1_500, { allocCount: 2, raiseBy: 3, rangeShare: 0.3, sectionCount: 12, uidCount: 12 });
+    expect(situations.get('sections.equalCeilings')).to.be.at.least(1);
+  });
+
+  it('prompt writers: readers do not wait for the write timeout', async () => {
+    const { readerLagMs } = await play('transfer', 3_000, {
+      sync: SYNC,
+      allocCount: 1,
+      uidCount: 1,
+      keys: { slotCount: 100_000, slotsPerSection: 50_000 },
+    });
+    // The readers start before the cluster serves, and may then be in a backoff of up to 500 ms.
+    expect(readerLagMs).to.be.within(1, 600);
+  });
+
+  it('owners that change faster than the write timeout: readers trail by little more than one write timeout', async () => {
+    const { readerLagMs, situations } = await play('rebalance', 300, { sync: SYNC, sectionCount: 1 });
+    expect(situations.get('alloc.handoffInstalled')).to.be.at.least(10);
+    expect(readerLagMs).to.be.within(SYNC.writeTimeoutMs, stableAfterMsOf({ ...ORDINARY, ...SYNC }) + 500);
+  });
+
+  it('clocks outside the bound that the run claims: the check finds a missed record', async () => {
+    const sync = { ...SYNC, troubleShare: 0.5 };
+    const { violations } = await simulate(drawOptions(1, { ...ORDINARY, sync, skewPpm: 500_000, driftPpm: 0, marginMs: 0 }));
+    expect(violations[0]?.kind).to.equal('reading');
+  });
+});
+
+/** Injects one kind of fault at a fixed interval, and expects no violation. */
+async function play(kind: FaultKind, everyMs: number, overrides: Partial<SimOptions> = {}): Promise<SimResult> {
+  const schedule = Array.from({ length: ORDINARY.safetyMs / everyMs }, (_, at): Fault => ({ kind, atMs: (at + 0.5) * everyMs, dice: at }));
+  const result = await simulate(drawOptions(1, { ...ORDINARY, faults: [kind], ...overrides }), schedule);
+  expect(result.violations).to.deep.equal([]);
+  return result;
+}
+
+/**
+ * Returns the time from a new leader until the last AllocSvr has renewed its lease. Every event of a server takes 5 ms,
+ * and STRICT calls and raises search for the leader too. A silent leader's machine does not even refuse connections.
+ */
+async function firstRenewalsAfterMs(seed: number, { isSilent }: { readonly isSilent: boolean }): Promise<number> {
+  const bugs: unknown[] = [];
+  const ignore = (): void => undefined;
+  const listener = {
+    onBug: (_: string, error: unknown) => bugs.push(error),
+    onMissed: ignore,
+    onOperation: ignore,
+    onEvent: ignore,
+    onSituation: ignore,
+  };
+  const cluster = new SimCluster(drawOptions(seed, { ...ORDINARY, clientCount: 5, strictShare: 0.5, raiseBy: 3 }), listener);
+  const { world, net, stores, allocs } = cluster;
+  cluster.start();
+  cluster.startClients();
+  await world.run(3_000, () => false);
+  for (const { process } of [...stores, ...allocs]) process?.busy({ turnMs: 5, forMs: 60_000 });
+  await world.run(1_000, () => false);
+  const old = stores.find(({ node }) => node?.isLeading === true)!;
+  for (const { name } of isSilent ? [...stores, ...allocs] : []) net.cut(old.name, name);
+  cluster.down(old, 60_000, () => old.kill());
+  await world.run(20_000, () => cluster.leader !== undefined);
+  const electedMs = world.nowMs;
+  const waiting = new Set(allocs);
+  cluster.allocObservers.push((host, { type }) => type === 'leaseRenewed' && waiting.delete(host));
+  await world.run(20_000, () => waiting.size === 0);
+  expect(bugs).to.deep.equal([]);
+  return world.nowMs - electedMs;
+}
