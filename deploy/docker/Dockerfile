@@ -10,7 +10,6 @@ COPY tsconfig.json LICENSE ./
 COPY src src
 COPY scripts/assets.mjs scripts/
 COPY docs/runbooks docs/runbooks
-COPY docs/runbooks.md docs/
 RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs && chmod 755 dist/src/cli/main.js && find dist -name '*.map' -delete
 RUN npm prune --omit=dev --no-audit --no-fund
 # The tree of what is added to the image that it runs in, and an empty data folder, for that is copied with another owner.

@@ -7,7 +7,8 @@ const CLIENT = fileURLToPath(new URL('./crowd-client.js', import.meta.url));
 
 /** Lets clients in four processes connect and take one number each. All stay connected until the last has finished. */
 export async function runCrowd(order: Omit<CrowdOrder, 'firstUid'>): Promise<readonly FirstNumber[]> {
-  const children = Array.from({ length: PROCESSES }, () => fork(CLIENT));
+  // Each client that connects slowly would print a warning of its own.
+  const children = Array.from({ length: PROCESSES }, () => fork(CLIENT, { execArgv: ['--no-warnings'] }));
   const exits = children.map((child) => new Promise((resolve) => child.once('exit', resolve)));
   const firstUidOf = (at: number): number => Math.floor((order.clientCount * at) / PROCESSES);
   try {

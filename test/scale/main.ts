@@ -12,6 +12,7 @@ import { deltaToWire, tableToWire } from '../../src/rpc/codec/model.js';
 import { RoutingDelta, RoutingTable as TableMessage } from '../../src/rpc/gen/seqsvr/v1/common.js';
 import { recordOf } from '../../src/store/state/records.js';
 import { TestCluster } from '../jepsen/cluster.js';
+import type { FirstNumber } from '../jepsen/crowd-client.js';
 import { runCrowd } from '../jepsen/crowd.js';
 import { DEFAULT_SECTIONS, liveStop } from '../jepsen/planned-stop.js';
 import { plannedStop } from './planned-stop.js';
@@ -198,7 +199,12 @@ async function crowd({ clientCount, overMs }: { readonly clientCount: number; re
   const title = `${clientCount} clients ${overMs === 0 ? 'at once' : `over ${overMs / 1_000} s`}`;
   console.log(`${title}, from one address, with default timeouts: 3 real StoreSvrs and 3 AllocSvrs`);
   const cluster = await TestCluster.start({ storeConfig: { awaitAllocs: 3 } });
-  const results = await runCrowd({ endpoints: cluster.endpoints, clientCount, overMs }).finally(() => cluster.dispose());
+  let results: readonly FirstNumber[];
+  try {
+    results = await runCrowd({ endpoints: cluster.endpoints, clientCount, overMs });
+  } finally {
+    await cluster.dispose();
+  }
   const times = results.map(({ tookMs }) => tookMs);
   const errors = results.flatMap(({ error }) => error ?? []);
   const slowestMs = Math.max(...times);
