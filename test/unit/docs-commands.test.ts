@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { COMMANDS } from '../../src/cli/command-tree.js';
 
-const PAGES = [...readdirSync('.'), ...readdirSync('docs').map((name) => `docs/${name}`)].filter(
+const PAGES = [...readdirSync('.'), ...readdirSync('docs', { recursive: true }).map((name) => `docs/${name}`)].filter(
   (name) => name.endsWith('.md') && name !== 'CHANGELOG.md',
 );
 /** A command at the beginning of a line of code, or of a part of it: after variables, npx or bin/, sudo, with flags before it, `&&`, `|` or `$(`. */
@@ -48,8 +48,8 @@ describe('commands in the documents', () => {
 
 /** What stands in backticks or in a block, for a sentence may speak of seqsvr too. */
 function codeOf(markdown: string): string {
-  const blocks = [...markdown.matchAll(/^```[a-z]*\n([\s\S]*?)^```/gm)].map(([, text]) => text);
-  const spans = [...markdown.replaceAll(/^```[\s\S]*?^```/gm, '').matchAll(/`([^`\n]+)`/g)].map(([, text]) => text);
+  const blocks = [...markdown.matchAll(/^ *```[a-z]*\n([\s\S]*?)^ *```/gm)].map(([, text]) => text);
+  const spans = [...markdown.replaceAll(/^ *```[\s\S]*?^ *```/gm, '').matchAll(/`([^`\n]+)`/g)].map(([, text]) => text);
   return [...blocks, ...spans].join('\n').replaceAll(/(^|\s)#.*$/gm, '');
 }
 

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
 
@@ -9,6 +9,39 @@ const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;
 const PROOF = /`(test\/[\w/.-]+\.ts)` "([^"]+)"/g;
 /** Further names in the file named last. */
 const MORE = /^, "([^"]+)"/;
+
+const FOLDERS = ['.', 'docs', ...foldersIn('docs'), 'deploy', ...foldersIn('examples')];
+const PAGES = FOLDERS.flatMap((folder) => pagesIn(folder));
+/** The references that scripts/docs.mjs generates are as long as their tables. */
+const GENERATED = new Set(['cli', 'config', 'errors', 'events'].map((name) => join('docs', `${name}.md`)));
+const WRITTEN = PAGES.filter((page) => !GENERATED.has(page));
+
+/** The anchors of OPERATIONS.md in release 0.1.0. Deployed alerts, unit files and bookmarks point to them. */
+const RELEASED_ANCHORS = [
+  'operations',
+  'a-cluster',
+  'sizing',
+  'config-files',
+  'is-the-machine-fit',
+  'tls-roles-tokens',
+  'stop-restart-upgrade',
+  'alarms',
+  'members-of-the-store-group',
+  'sections-and-allocsvrs',
+  'backup-and-restore',
+  'coming-from-another-system',
+  'several-sets',
+  'http-gateway',
+  'benchmark-of-the-log',
+  'metrics-and-probes',
+  'metrics-of-the-client',
+  'tracing',
+  'alerts-and-dashboard',
+  'install-as-a-service',
+  'is-it-fast-enough',
+  'checking-what-callers-saw',
+  'when-something-is-wrong',
+];
 
 describe('documents', () => {
   for (const [page, least] of [
@@ -50,9 +83,8 @@ describe('documents', () => {
   });
 
   it('links to files and headings that exist', () => {
-    const pages = ['.', 'docs', 'deploy', 'examples/inbox-sync', 'examples/raw-grpc'].flatMap((folder) => pagesIn(folder));
     let count = 0;
-    for (const page of pages) {
+    for (const page of PAGES) {
       for (const [, target = ''] of textOf(page).matchAll(/\]\((?!https?:)([^)\s]+)\)/g)) {
         const [path = '', heading] = target.split('#');
         const file = path === '' ? page : join(dirname(page), path);
@@ -62,6 +94,24 @@ describe('documents', () => {
       }
     }
     expect(count).to.be.greaterThan(90);
+  });
+
+  it('keeps README under 10,000 bytes and other pages under 15,000', () => {
+    const large = WRITTEN.filter((page) => statSync(page).size >= (page === 'README.md' ? 10_000 : 15_000));
+    expect(large.map((page) => `${page}: ${statSync(page).size} bytes`)).to.deep.equal([]);
+  });
+
+  it('keeps lines under 200 columns', () => {
+    const long = WRITTEN.flatMap((page) => {
+      const lines = readFileSync(page, 'utf8').split('\n');
+      return lines.flatMap(({ length }, at) => (length < 200 ? [] : [`${page}:${at + 1}: ${length} columns`]));
+    });
+    expect(long).to.deep.equal([]);
+  });
+
+  it('OPERATIONS.md keeps every anchor of release 0.1.0', () => {
+    const anchors = headingsOf('OPERATIONS.md');
+    expect(RELEASED_ANCHORS.filter((anchor) => !anchors.includes(anchor))).to.deep.equal([]);
   });
 
   it('README names every page, CONTRIBUTING every script', () => {
@@ -80,6 +130,12 @@ describe('documents', () => {
   });
 });
 
+function foldersIn(folder: string): string[] {
+  return readdirSync(folder, { withFileTypes: true })
+    .filter((entry) => entry.isDirectory())
+    .map(({ name }) => join(folder, name));
+}
+
 function pagesIn(folder: string): string[] {
   return readdirSync(folder)
     .filter((name) => name.endsWith('.md'))
@@ -88,7 +144,7 @@ function pagesIn(folder: string): string[] {
 
 /** Without blocks of code, in which brackets mean other things. */
 function textOf(page: string): string {
-  return readFileSync(page, 'utf8').replaceAll(/^```[\s\S]*?^```/gm, '');
+  return readFileSync(page, 'utf8').replaceAll(/^ *```[\s\S]*?^ *```/gm, '');
 }
 
 /** What a link may say after its `#`: headings as GitHub spells them, and anchors. */
