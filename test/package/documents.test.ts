@@ -12,10 +12,10 @@ import type { Outcome } from './project.js';
 /** What documents say of where a cluster is, unless they say otherwise. */
 const USUAL_ADDRESS = `127.0.0.1:${DEFAULT_PORT}`;
 const USUAL_HTTP_ADDRESS = `127.0.0.1:${DEFAULT_HTTP_PORT}`;
-/** Languages that are run: by a shell, and compiled for Node. */
-const RUN = ['sh', 'ts'];
+/** Languages that are run: by a shell, compiled for Node, and by python3. */
+const RUN = ['sh', 'ts', 'python'];
 /** Languages that are only looked at. A block says one, so that none hides from here. */
-const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini'];
+const SHOWN = ['text', 'json', 'yaml', 'proto', 'ini', 'sql'];
 /** Pages that speak to who has the repository; all others to who has the package. */
 const IN_REPOSITORY = ['README.md', 'CONTRIBUTING.md'];
 
@@ -52,10 +52,16 @@ describe('the blocks of the documents', function () {
     if (!RUN.includes(block.language) || block.reason !== undefined) continue;
     it(`run: ${block.page}:${block.line}`, async function () {
       // Every other command of a block comes with the package, or with a shell.
-      if (/^curl /m.test(block.text) && spawnSync('curl', ['--version']).error !== undefined) this.skip();
-      const { code, out, talk } = block.language === 'sh' ? await runShell(block) : await runTypeScript(block);
+      if (/^ *curl /m.test(block.text) && spawnSync('curl', ['--version']).error !== undefined) this.skip();
+      if (block.language === 'python' && spawnSync('python3', ['--version']).status !== 0) this.skip();
+      const { code, out, talk } = await runBlock(block);
       expect(code, `${block.text}\n--- it said:\n${out}${talk}`).to.equal(0);
     });
+  }
+
+  function runBlock(block: Block & { readonly page: string }): Promise<Outcome> {
+    if (block.language === 'python') return stranger.run('python3', ['-c', block.text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress)]);
+    return block.language === 'sh' ? runShell(block) : runTypeScript(block);
   }
 
   function runShell({ text, page }: Block & { readonly page: string }): Promise<Outcome> {

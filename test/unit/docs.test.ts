@@ -6,9 +6,9 @@ import { expect } from 'chai';
 /** `alloc/node.ts:tryNext`: a file below src and a name in it. */
 const PLACE = /`((?:[\w-]+\/)+[\w-]+\.ts):(\w+)`/g;
 /** `test/unit/x.test.ts` "a sentence": a test file and the name of a test, or of a group of tests, in it. */
-const PROOF = /`(test\/[\w/.-]+\.ts)` "([^"]+)"/g;
+const PROOF = /`(test\/[\w/.-]+\.ts)`\s+"([^"]+)"/g;
 /** Further names in the file named last. */
-const MORE = /^, "([^"]+)"/;
+const MORE = /^,\s+"([^"]+)"/;
 
 const FOLDERS = ['.', 'docs', ...foldersIn('docs'), 'deploy', ...foldersIn('examples')];
 const PAGES = FOLDERS.flatMap((folder) => pagesIn(folder));
@@ -61,9 +61,13 @@ describe('documents', () => {
   }
 
   for (const [page, least] of [
-    ['GUARANTEES.md', 25],
-    ['docs/raft-hazards.md', 70],
+    ['GUARANTEES.md', 8],
+    ['docs/evidence.md', 50],
+    ['docs/raft-hazards.md', 45],
+    ['docs/raft-storage-hazards.md', 30],
     ['docs/allocation-rules.md', 40],
+    ['docs/lease-rules.md', 30],
+    ['docs/key-and-reader-rules.md', 40],
     ['docs/compatibility.md', 20],
   ] as const) {
     it(`${page} ties each line to tests that exist`, () => {
@@ -76,8 +80,9 @@ describe('documents', () => {
     });
   }
 
-  it('docs/raft-hazards.md has every hazard once, each with a test', () => {
-    const rows = [...readFileSync('docs/raft-hazards.md', 'utf8').matchAll(/^\| (\d+) \|.*$/gm)];
+  it('lists every Raft hazard once, each with a test', () => {
+    const text = ['docs/raft-hazards.md', 'docs/raft-storage-hazards.md'].map((page) => readFileSync(page, 'utf8')).join('\n');
+    const rows = [...text.matchAll(/^\*\*(\d+)\. .*(?:\n.+)*/gm)];
     expect(rows.map(([, number]) => Number(number))).to.deep.equal(Array.from({ length: 49 }, (_, at) => at + 1));
     for (const [row] of rows) expect(proofsIn(row), row).to.have.length.greaterThan(0);
   });
