@@ -5,7 +5,7 @@ import { mutate } from '../../mutants/mutant.js';
 import { builtPath } from '../../mutants/workbench.js';
 import { projectRoot } from '../../project-root.js';
 
-/** Rows of docs/allocation-rules.md that no mutant of the built code can show: what they rest on needs real processes. */
+/** Rules that have no mutant, because only real processes can test them. */
 const SHOWN_BY_PROCESSES_ONLY: Readonly<Record<string, string>> = {
   26: 'test/jepsen/membership.test.ts quarantines a store and takes its directory away',
   27: 'test/unit/daemon/process.test.ts kills a supervisor',
@@ -28,7 +28,8 @@ describe('the mutants', () => {
   });
 
   it('take out every rule of allocation', () => {
-    const rows = [...readFileSync(`${projectRoot}/docs/allocation-rules.md`, 'utf8').matchAll(/^\| (\d+a?) \|/gm)].map(([, number]) => number!);
+    const text = ['allocation-rules', 'lease-rules'].map((page) => readFileSync(`${projectRoot}/docs/${page}.md`, 'utf8')).join('\n');
+    const rows = [...text.matchAll(/^\*\*(\d+a?)\. /gm)].map(([, number]) => number!);
     expect(rows.length).to.be.greaterThan(30);
     const taken = new Set(MUTANTS.flatMap(({ rule }) => rowsIn(rule, 'rules?')));
     expect(rows.filter((row) => !taken.has(row))).to.deep.equal(Object.keys(SHOWN_BY_PROCESSES_ONLY));
