@@ -1,12 +1,13 @@
-// `node hand-over.mjs --config store.yaml`, or with SEQSVR_CONFIG, before a StoreSvr is stopped: if it leads, another one leads afterwards, and nobody waits for
-// an election. For preStop hooks and ExecStop. Always exits 0, for whatever this comes to, the stop that follows is safe.
+// Transfers leadership away from a StoreSvr that is about to stop, so that nobody waits for an election.
+// Run `node hand-over.mjs --config store.yaml`, or set SEQSVR_CONFIG, in a preStop hook or ExecStop.
+// It always exits with 0, because stopping is safe even if the transfer fails.
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { parse } from 'yaml';
 
-/** The stop must not wait for long: without a hand-over it costs one election. */
+/** Keep this short: a failed transfer costs only one election. */
 const LIMIT = '5s';
 const program = process.env['SEQSVR_PROGRAM'] ?? fileURLToPath(new URL('../dist/src/cli/main.js', import.meta.url));
 const [flag, file = process.env['SEQSVR_CONFIG']] = process.argv.slice(2);
@@ -23,7 +24,7 @@ try {
   console.error(`no hand-over: ${error.message}`);
 }
 
-/** Over TLS the store shows its own certificate, and dials itself as others do, for that is what the certificate names. */
+/** With TLS, uses the store's own certificate and dials the advertised address, which that certificate names. */
 function connectionOf({ name, listen, advertise, members = [], tls }) {
   const local = listen.replace(/^(?:0\.0\.0\.0|\[::\]|\*):/, '127.0.0.1:');
   if (tls === undefined) return ['--endpoints', local];

@@ -1,7 +1,7 @@
-// Spans of a node, or of any program that uses the client. Give it to Node before the program, beside the packages that it names:
+// Enables tracing in a node or in any program that uses the client. Install the SDK beside this file, and preload it:
 //   npm install @opentelemetry/sdk-trace-node@2
 //   NODE_OPTIONS='--import /etc/seqsvr/tracing.mjs' seqsvr start --config /etc/seqsvr/alloc.yaml
-// It prints spans. For a collector put its exporter in the place of ConsoleSpanExporter, such as OTLPTraceExporter.
+// It prints spans. To send them to a collector, replace ConsoleSpanExporter with an exporter such as OTLPTraceExporter.
 import {
   BatchSpanProcessor,
   ConsoleSpanExporter,
@@ -11,10 +11,10 @@ import {
 } from '@opentelemetry/sdk-trace-node';
 
 const provider = new NodeTracerProvider({
-  // What belongs to a sampled trace is always recorded; of the traces that a node begins itself, with its raises, one in ten.
+  // Record every span of a sampled trace, and one in ten of the traces that a node starts itself, such as raises.
   sampler: new ParentBasedSampler({ root: new TraceIdRatioBasedSampler(0.1) }),
   spanProcessors: [new BatchSpanProcessor(new ConsoleSpanExporter())],
 });
-// Sets the context manager, too: without one no span would find its parent.
+// This also sets the context manager, which spans need to find their parents.
 provider.register();
 process.once('beforeExit', () => void provider.shutdown());

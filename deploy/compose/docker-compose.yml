@@ -1,5 +1,5 @@
-# Three StoreSvrs and three AllocSvrs on one machine: to try it, and as a model. All on one machine bear the end of a process and
-# not that of the machine.
+# Three StoreSvrs and three AllocSvrs on one machine, for trials and as a template.
+# This cluster survives the loss of a process, but not of the machine.
 #
 #   docker compose -f deploy/compose/docker-compose.yml up -d --build
 #   docker compose -f deploy/compose/docker-compose.yml run --rm seqctl cluster status
@@ -7,18 +7,19 @@
 #   curl -X POST localhost:7080/v1/uids/42:next
 #   docker compose -f deploy/compose/docker-compose.yml --profile observability up -d     Prometheus on 9090, Grafana on 3000
 #
-# A client is told the names alloc-1 to alloc-3, which only this project's network knows. One on the machine itself needs them
-# in its /etc/hosts: 127.0.0.1 alloc-1 alloc-2 alloc-3.
+# Clients are routed to alloc-1, alloc-2 and alloc-3, which resolve only in the Compose network.
+# A client on the host needs this line in /etc/hosts: 127.0.0.1 alloc-1 alloc-2 alloc-3
 #
-# TLS: `seqsvr init --tls --tls-dir /etc/seqsvr/tls` makes certificates. Mount each node's folder there, in the place of `insecure: true` put the `tls` block of
-# deploy/config into its file, and give the service seqctl the folder admin with SEQSVR_CA, SEQSVR_CERT and SEQSVR_KEY.
+# For TLS, create certificates with `seqsvr init --tls --tls-dir /etc/seqsvr/tls` and mount each node's folder there.
+# In each config file, replace `insecure: true` with the `tls` block from deploy/config.
+# Mount the admin folder in the seqctl service, and set SEQSVR_CA, SEQSVR_CERT and SEQSVR_KEY.
 x-node: &node
   image: seqsvr:local
   build:
     context: ../..
     dockerfile: deploy/docker/Dockerfile
   restart: unless-stopped
-  # An AllocSvr drains for 20 s at most, then it ends by itself.
+  # An AllocSvr drains for at most 20 s and then exits.
   stop_grace_period: 30s
   read_only: true
   tmpfs: [/tmp]
@@ -27,7 +28,7 @@ x-node: &node
   ulimits: { nofile: 65536 }
   logging: { driver: json-file, options: { max-size: 10m, max-file: '5' } }
 
-# Started before AllocSvrs, and stopped after them: what these have handed out is committed on their way out.
+# Stores start first and stop last, because a stopping AllocSvr commits the release of its sections.
 x-stores: &stores [store-1, store-2, store-3]
 
 services:
@@ -79,12 +80,12 @@ services:
       - ./config/alloc-3.yaml:/etc/seqsvr/config.yaml:ro
       - alloc-3:/var/lib/seqsvr
 
-  # For commands: docker compose run --rm seqctl cluster status
+  # Runs commands, for example: docker compose run --rm seqctl cluster status
   seqctl:
     image: seqsvr:local
     profiles: [tools]
     environment: { SEQSVR_ENDPOINTS: 'alloc-1:7091,alloc-2:7092,alloc-3:7093' }
-    # There is no node in it to ask.
+    # This container runs no node to check.
     healthcheck: { disable: true }
 
   prometheus:
@@ -100,7 +101,7 @@ services:
     image: grafana/grafana:11.1.0
     profiles: [observability]
     restart: unless-stopped
-    # Whoever reaches it may look, and nobody may change: set a password before it is put anywhere else.
+    # Anyone who can reach Grafana has read-only access. Set a password before you expose it.
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: 'true'
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer

@@ -1,5 +1,5 @@
 # The image of a StoreSvr or an AllocSvr: docker build -f deploy/docker/Dockerfile -t seqsvr .
-# NODE_IMAGE: any image with Node 20.19 or newer and npm for the build, and the same or a smaller one to run in.
+# NODE_IMAGE is the base of both stages. It needs npm and Node 20.19 or newer.
 ARG NODE_IMAGE=node:20-bookworm-slim
 
 FROM ${NODE_IMAGE} AS build
@@ -12,7 +12,7 @@ COPY scripts/assets.mjs scripts/
 COPY docs/runbooks docs/runbooks
 RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs && chmod 755 dist/src/cli/main.js && find dist -name '*.map' -delete
 RUN npm prune --omit=dev --no-audit --no-fund
-# The tree of what is added to the image that it runs in, and an empty data folder, for that is copied with another owner.
+# Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
 RUN mkdir -p /image/opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
   && cp -r package.json LICENSE node_modules /image/opt/seqsvr/ \
   && cp -r dist/src /image/opt/seqsvr/dist/ \
@@ -27,14 +27,14 @@ LABEL org.opencontainers.image.title="seqsvr" \
 ENV NODE_ENV=production
 COPY --from=build /image/ /
 COPY --from=build --chown=65532:65532 /data/ /var/lib/seqsvr/
-# A number, for Kubernetes cannot tell whether a name is root (runAsNonRoot).
+# The user is numeric because Kubernetes cannot verify runAsNonRoot for a name.
 USER 65532:65532
-# StoreSvr: clients and peers. Both: metrics and probes. AllocSvr: clients, and HTTP.
+# A StoreSvr has client and peer ports, an AllocSvr gRPC and HTTP ports. Both have an admin port.
 EXPOSE 7071 7081 7072 7091 7080
 VOLUME ["/var/lib/seqsvr"]
-# Node itself is process 1: it hears SIGTERM, and the only children it ever has (`workers`) are its own.
+# Node can be process 1: it handles SIGTERM, and its only children are its own `workers`.
 ENTRYPOINT ["node", "/opt/seqsvr/dist/src/cli/main.js"]
 CMD ["start", "--config", "/etc/seqsvr/config.yaml"]
-# Whether the process answers, never whether others do: an orchestrator ends what is unhealthy. Needs `adminListen` on port
-# 7072, or the port in SEQSVR_ADMIN_PORT.
+# Checks only this process, not its peers, because an orchestrator kills unhealthy containers.
+# Requires `adminListen` on port 7072 or on SEQSVR_ADMIN_PORT.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 CMD ["node", "/opt/seqsvr/deploy/healthcheck.mjs"]

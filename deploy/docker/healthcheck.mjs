@@ -1,5 +1,5 @@
-// Exit 0 when the node in this container answers /livez on its admin port, 1 when it does not. Over TLS it does not look at the certificate, as a kubelet does
-// not: it asks a process of its own container whether it lives.
+// Exits with 0 if the node in this container answers /livez on its admin port, and with 1 otherwise.
+// Like a kubelet, it does not verify the certificate, because it only probes a process in its own container.
 import * as http from 'node:http';
 import * as https from 'node:https';
 
@@ -8,7 +8,7 @@ const path = process.argv[2] ?? '/livez';
 const ANSWER_LIMIT_MS = 2_000;
 
 try {
-  // A port that speaks TLS hangs up on who does not.
+  // A TLS port closes plaintext connections.
   const { statusCode, text } = await ask(http).catch((error) => (error.code === 'ECONNRESET' ? ask(https) : Promise.reject(error)));
   console.log(text.trim());
   process.exitCode = statusCode === 200 ? 0 : 1;

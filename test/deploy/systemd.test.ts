@@ -29,7 +29,7 @@ describe('the systemd units', () => {
   });
 
   it('are all held by the same rules', () => {
-    const held = UNITS.map((unit) => readFileSync(join(projectRoot, unit), 'utf8').split('# What it may not.')[1]);
+    const held = UNITS.map((unit) => readFileSync(join(projectRoot, unit), 'utf8').split('# Restrictions.')[1]);
     expect(held[0]).to.include('NoNewPrivileges=yes');
     expect(new Set(held).size).to.equal(1);
   });

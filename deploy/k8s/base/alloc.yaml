@@ -1,6 +1,7 @@
-# AllocSvrs. A StatefulSet and no Deployment, for each has a name that it keeps (one that comes back supersedes its former run, so that nobody
-# waits for the old lease), an address of its own that clients and the others dial, and a folder for counters at a clean stop.
-# One more: a file for it in the ConfigMap, and `replicas`. SIGTERM drains, for 20 s at most, so there is no preStop hook.
+# AllocSvrs are a StatefulSet because each needs a stable name, its own address and a folder for its counters.
+# A restarted pod supersedes the previous incarnation of its name.
+# To add one, add its file to the ConfigMap and raise `replicas`.
+# There is no preStop hook, because SIGTERM drains the node within 20 s.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,7 +10,7 @@ metadata:
 spec:
   serviceName: alloc
   replicas: 3
-  # All at once: a set is founded only when every store has been heard. An update still goes one by one.
+  # Start all pods together, because bootstrap needs every store. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -29,7 +30,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Two on one machine, or in one zone, only where there is no other place; the overlay prod forbids it.
+      # Prefer separate machines and zones. The prod overlay requires them for stores.
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -60,7 +61,7 @@ spec:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
             failureThreshold: 60
-          # The process answers; what others do never ends a pod.
+          # Checks only this process, so that a failure elsewhere never restarts the pod.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
@@ -71,7 +72,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 2
             failureThreshold: 2
-          # No limit of CPU: a process that is throttled stands still, and its lease does not.
+          # There is no CPU limit, because leases keep running out while a process is throttled.
           resources:
             requests: { cpu: "1", memory: 512Mi }
             limits: { memory: 2Gi }

@@ -1,4 +1,4 @@
-# One at a time leaves while machines are emptied: two of three stores are a majority.
+# Evict one pod at a time while machines are drained, so that the stores keep their majority.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

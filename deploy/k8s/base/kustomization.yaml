@@ -1,4 +1,4 @@
-# Three StoreSvrs and three AllocSvrs. Pods find each other by the names of their StatefulSets, so no namePrefix or nameSuffix.
+# Three StoreSvrs and three AllocSvrs. Do not set namePrefix or nameSuffix: pods find each other by StatefulSet name.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr
@@ -10,7 +10,7 @@ resources:
   - services.yaml
   - disruption-budgets.yaml
   - network-policies.yaml
-# One file for each pod. Their names in the cluster carry a hash, so that a change restarts the pods one after the other.
+# One file per pod. The names of the ConfigMaps include a hash, so a change causes a rolling restart.
 configMapGenerator:
   - name: store-config
     files: [config/store-0.yaml, config/store-1.yaml, config/store-2.yaml]

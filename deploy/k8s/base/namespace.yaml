@@ -3,5 +3,5 @@ kind: Namespace
 metadata:
   name: seqsvr
   labels:
-    # Every pod here keeps the strictest of the standards.
+    # All pods meet the strictest Pod Security Standard.
     pod-security.kubernetes.io/enforce: restricted

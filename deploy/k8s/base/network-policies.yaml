@@ -1,4 +1,4 @@
-# Nobody reaches these pods, and they reach nobody, but for what follows. Probes come from the node itself, which policies do not concern.
+# Denies all traffic except what is allowed below. Policies do not affect the kubelet's probes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -41,7 +41,7 @@ spec:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
   policyTypes: [Ingress]
   ingress:
-    # Counters go from one AllocSvr to the other; clients are pods with this label, in any namespace.
+    # Other AllocSvrs for handoffs, and client pods with this label in any namespace.
     - from:
         - podSelector:
             matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
@@ -70,7 +70,7 @@ spec:
       ports:
         - { port: 7072 }
 ---
-# What they ask: names, and each other.
+# Outgoing traffic: DNS and the other nodes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

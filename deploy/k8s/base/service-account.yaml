@@ -1,4 +1,4 @@
-# No pod asks the API server for anything.
+# The pods need no access to the API server.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,5 +1,5 @@
-# Names of single pods. They count before a pod is ready, for stores have to talk in order to become ready, and an AllocSvr that
-# drains, and is not ready any more, still hands its counters over.
+# DNS names for individual pods, published even while a pod is not ready. Stores must connect to become ready,
+# and a draining AllocSvr still hands off its counters.
 apiVersion: v1
 kind: Service
 metadata:
@@ -23,9 +23,9 @@ spec:
   ports:
     - { name: client, port: 7091, targetPort: client }
 ---
-# Where clients begin: any AllocSvr that is ready. It tells them of all the others, which they then dial by their own names, so a
-# client outside of this namespace needs them to resolve: give it `searches: [seqsvr.svc.cluster.local]` in its dnsConfig.
-# Over HTTP nobody needs to know the others: any AllocSvr answers for any uid.
+# The entry point for clients: any ready AllocSvr. gRPC clients then dial each AllocSvr by its own name, so a client
+# in another namespace needs `searches: [seqsvr.svc.cluster.local]` in its dnsConfig.
+# HTTP clients do not, because any AllocSvr answers for any uid.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
-# StoreSvrs: identity and data belong to the ordinal. More of them are not a matter of `replicas`: see "Members of the store group" in
-# OPERATIONS.md. A pod that is deleted comes back with its volume and goes on; one whose volume is lost is replaced by a joiner.
+# A StoreSvr's identity and data belong to its ordinal. Raising `replicas` does not add a member: see docs/changes.md.
+# A deleted pod resumes from its volume. If the volume is lost, the store must join as a new member.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,7 +8,7 @@ metadata:
 spec:
   serviceName: store
   replicas: 3
-  # All at once: a set is founded only when every store has been heard. An update still goes one by one.
+  # Start all pods together, because bootstrap needs every store. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -28,7 +28,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Two on one machine, or in one zone, only where there is no other place; the overlay prod forbids it.
+      # Prefer separate machines and zones. The prod overlay requires them for stores.
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -59,7 +59,7 @@ spec:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
             failureThreshold: 60
-          # The process answers; what others do never ends a pod.
+          # Checks only this process, so that a failure elsewhere never restarts the pod.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
@@ -70,11 +70,11 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 2
             failureThreshold: 2
-          # If this store leads, another one leads before it gets its SIGTERM.
+          # Transfers leadership before the store receives SIGTERM.
           lifecycle:
             preStop:
               exec: { command: [node, /opt/seqsvr/deploy/hand-over.mjs] }
-          # No limit of CPU: a process that is throttled stands still, and its lease does not.
+          # There is no CPU limit, because leases keep running out while a process is throttled.
           resources:
             requests: { cpu: 500m, memory: 256Mi }
             limits: { memory: 1Gi }

@@ -1,7 +1,7 @@
 # The StoreSvr in pod store-2. Every key is explained in deploy/config/store.yaml.
 role: store
 name: store-2
-# Draw one of your own, the same in all three files: openssl rand -hex 16
+# Generate your own with `openssl rand -hex 16`, and use it in all three files.
 cluster: 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6'
 nodeId: 3
 dataDir: /var/lib/seqsvr/data
@@ -12,5 +12,5 @@ members:
   - { id: 2, name: store-1, peerAddress: 'store-1.store:7081', address: 'store-1.store:7071' }
   - { id: 3, name: store-2, peerAddress: 'store-2.store:7081', address: 'store-2.store:7071' }
 adminListen: 0.0.0.0:7072
-# Within the pod network, and for those whom network-policies.yaml lets through.
+# Only the pods that network-policies.yaml admits can reach these ports.
 insecure: true

@@ -7,7 +7,7 @@ spec:
   resources:
     requests: { storage: 8Gi }
 ---
-# A job that fails is an alert of kube-state-metrics (KubeJobFailed): there is no node exporter here to read a file.
+# Watch for failed backups with the KubeJobFailed alert of kube-state-metrics. No node exporter reads a metrics file here.
 apiVersion: batch/v1
 kind: CronJob
 metadata:

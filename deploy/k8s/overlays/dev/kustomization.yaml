@@ -1,4 +1,4 @@
-# A cluster on a laptop (kind, minikube): an image built there, little memory, all on one machine if need be.
+# A cluster for kind or minikube. It uses a locally built image and little memory, and fits on one machine.
 #   kubectl apply -k deploy/k8s/overlays/dev
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

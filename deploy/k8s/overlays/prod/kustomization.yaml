@@ -1,4 +1,4 @@
-# Stores in three zones and on machines of their own, five AllocSvrs. Put your registry and your version in `images`.
+# Five AllocSvrs, and stores on separate machines in three zones. Set your registry and version in `images`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr
@@ -13,7 +13,7 @@ configMapGenerator:
     behavior: merge
     files: [config/alloc-3.yaml, config/alloc-4.yaml]
 patches:
-  # Two stores on one machine are lost together, and with them the majority.
+  # If two stores shared a machine, its failure would lose the majority.
   - target: { kind: StatefulSet, name: store }
     patch: |
       - op: replace
@@ -33,7 +33,7 @@ patches:
       - op: replace
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
         value: 20Gi
-  # An AllocSvr has little to do but much to hold: 8 KB for each run of 1,024 uids of which one was asked for.
+  # An AllocSvr's memory grows with the number of counters in use: see docs/sizing.md.
   - target: { kind: StatefulSet, name: alloc }
     patch: |
       - op: replace

@@ -1,5 +1,5 @@
-# TLS on every port: files that name certificates, the Secrets of secrets.sh as volumes, probes over HTTPS.
-#   kubectl apply -k deploy/k8s/overlays/tls, then secrets.sh and what it says: pods wait for their Secrets.
+# Enables TLS on every port, mounts the Secrets from secrets.sh and probes over HTTPS.
+# Run `kubectl apply -k deploy/k8s/overlays/tls`, then secrets.sh, and follow its instructions. Pods wait for their Secrets.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: seqsvr
@@ -12,14 +12,14 @@ configMapGenerator:
     behavior: replace
     files: [config/alloc-0.yaml, config/alloc-1.yaml, config/alloc-2.yaml]
 patches:
-  # Whoever probes shows no certificate, and does not look at the node's.
+  # The kubelet presents no certificate and does not verify the node's.
   - target: { kind: StatefulSet }
     patch: |
       - { op: add, path: /spec/template/spec/containers/0/startupProbe/httpGet/scheme, value: HTTPS }
       - { op: add, path: /spec/template/spec/containers/0/livenessProbe/httpGet/scheme, value: HTTPS }
       - { op: add, path: /spec/template/spec/containers/0/readinessProbe/httpGet/scheme, value: HTTPS }
       - { op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: { name: tls, mountPath: /etc/seqsvr-tls, readOnly: true } }
-  # 288 is 0440: for the group of the pod, and nobody else. No subPath: such a mount does not follow its Secret, and certificates are exchanged live.
+  # 288 is mode 0440, which lets the pod's group read. Avoid subPath: such a mount would not receive renewed certificates.
   - target: { kind: StatefulSet, name: store }
     patch: |
       - { op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: { name: peer-tls, mountPath: /etc/seqsvr-peer-tls, readOnly: true } }

@@ -1,15 +1,15 @@
 #!/bin/sh
-# Makes the certificates of the pods, an operator's, and a manifest with the Secrets that hold those of the pods; says how to apply it.
+# Creates certificates for the pods and an operator, writes the pods' Secrets to a manifest, and prints how to apply it.
 #   deploy/k8s/overlays/tls/secrets.sh certificates
-# Again with the same folder: new certificates of the same roots, which running pods take over. Keep roots/ where nobody else reads it.
-# SEQCTL says how seqctl is called (default: seqctl). No cluster is asked: kubectl only writes the manifest.
+# Run it again with the same folder to renew the certificates under the same roots. Pods reload them. Keep roots/ private.
+# SEQCTL is the command that runs seqctl (default: seqctl). kubectl only writes the manifest and contacts no cluster.
 set -eu
 [ $# -eq 1 ] || { echo "usage: $0 FOLDER" >&2; exit 2; }
 umask 077
 seqctl=${SEQCTL:-seqctl}
 roots=$1/roots
 made=$1/$(date -u +%Y%m%dT%H%M%SZ)
-# Nothing is written over.
+# Never overwrite existing files.
 mkdir -p "$1"
 mkdir "$made"
 
@@ -18,7 +18,7 @@ for root in callers peers; do
   [ -e "$roots/$root/ca.key" ] || $seqctl cert create-ca --name "seqsvr-$root" --out "$roots/$root" > /dev/null
 done
 
-# ROOT FOLDER COMMAND...: a certificate, and beside it the root that its holder believes.
+# Arguments: ROOT FOLDER COMMAND... Creates a certificate, and copies the root that its holder trusts beside it.
 make() {
   root=$roots/$1
   out=$made/$2
@@ -32,7 +32,7 @@ for pod in 0 1 2; do
   hosts=localhost,127.0.0.1,store-$pod.store,store-$pod.store.seqsvr.svc.cluster.local
   make callers store create-node --role store --name "store-$pod" --host "$hosts"
   make peers store-peer create-node --role store --name "store-$pod" --host "$hosts"
-  # Clients begin at the service `seqsvr`, whichever pod is behind it.
+  # Clients first connect to the `seqsvr` service, which can lead to any pod.
   make callers alloc create-node --role alloc --name "alloc-$pod" \
     --host "localhost,127.0.0.1,alloc-$pod.alloc,alloc-$pod.alloc.seqsvr.svc.cluster.local,seqsvr,seqsvr.seqsvr,seqsvr.seqsvr.svc.cluster.local"
 done

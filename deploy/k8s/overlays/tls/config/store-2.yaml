@@ -1,7 +1,7 @@
 # The StoreSvr in pod store-2. Every key is explained in deploy/config/store.yaml.
 role: store
 name: store-2
-# Draw one of your own, the same in all three files: openssl rand -hex 16
+# Generate your own with `openssl rand -hex 16`, and use it in all three files.
 cluster: 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6'
 nodeId: 3
 dataDir: /var/lib/seqsvr/data
@@ -12,7 +12,7 @@ members:
   - { id: 2, name: store-1, peerAddress: 'store-1.store:7081', address: 'store-1.store:7071' }
   - { id: 3, name: store-2, peerAddress: 'store-2.store:7081', address: 'store-2.store:7071' }
 adminListen: 0.0.0.0:7072
-# As secrets.sh makes them: all pods of a kind have the files of all, and each uses its own.
+# secrets.sh creates these files. Each pod mounts the files of all pods of its kind, and uses its own.
 tls:
   ca: /etc/seqsvr-tls/ca.crt
   cert: /etc/seqsvr-tls/store-2.crt
