@@ -16,7 +16,7 @@ export interface Detector {
 export interface Mutant {
   readonly name: string;
   /**
-   * What is broken. `rule N` is a row of docs/allocation-rules.md, `hazard N` one of docs/raft-hazards.md; H and F are numbers of
+   * What is broken. `rule N` is in docs/{allocation,lease}-rules.md, `hazard N` in docs/raft-*hazards.md; H and F are numbers of
    * our lists of hazards and failures.
    */
   readonly rule: string;
