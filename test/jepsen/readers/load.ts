@@ -126,11 +126,16 @@ class Writers {
   #start(): void {
     const settings = { ...this.#settings, seed: this.#settings.seed * 1_000 + this.#startedCount++ };
     const child = fork(new URL('writer.js', import.meta.url), [JSON.stringify(settings)]);
-    child.on('message', (message: WriterMessage) => this.#receive(child, message));
+    child.on('message', (messages: WriterMessage[]) => {
+      for (const message of messages) this.#receive(message);
+      const callers = messages.flatMap((message) => (message.type === 'insert' ? [message.caller] : []));
+      // The callback takes the error of a writer that was killed meanwhile.
+      if (callers.length > 0) child.send(callers, () => undefined);
+    });
     this.#running.push(child);
   }
 
-  #receive(child: ChildProcess, message: WriterMessage): void {
+  #receive(message: WriterMessage): void {
     if (message.type === 'failed') {
       this.counts.failedCount += 1;
       return;
@@ -144,8 +149,6 @@ class Writers {
     }
     table.insert(message.seq);
     if (machineMs() - message.askedAtMs <= this.#settings.writeTimeoutMs) table.owed.add(message.seq);
-    // The callback takes the error of a writer that was killed meanwhile.
-    child.send(message.caller, () => undefined);
   }
 }
 

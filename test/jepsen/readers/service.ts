@@ -14,7 +14,7 @@ export function startCluster(writeTimeoutMs: number): Promise<TestCluster> {
 }
 
 export function connect(endpoints: readonly string[]): Promise<SeqClient> {
-  return SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
+  return SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS, onWarning: () => undefined });
 }
 
 /** Even counters are uids, and odd ones are keys. */

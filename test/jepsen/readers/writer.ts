@@ -1,9 +1,12 @@
+import { getPriority, setPriority } from 'node:os';
 import { SeqError } from '../../../src/base/errors.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { pause } from '../until.js';
 import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.js';
 
-const CALLER_COUNT = 10;
+const CALLER_COUNT = 48;
+/** The writers take all the CPU that they get, and must not starve the cluster on a small machine. */
+const NICENESS = 5;
 const INSERT_MAX_MS = 30;
 /** Only these first counters have slow inserts. On the others a cursor stays close behind the writers. */
 const SLOW_COUNTER_COUNT = 4;
@@ -17,7 +20,7 @@ export interface WriterSettings {
   readonly seed: number;
 }
 
-/** The parent process holds the tables. It confirms an insert by sending `caller` back. */
+/** The parent process holds the tables. It confirms an insert by sending `caller` back. Both sides send arrays. */
 export type WriterMessage =
   | { readonly type: 'insert'; readonly caller: number; readonly counter: number; readonly seq: number; readonly askedAtMs: number }
   | { readonly type: 'written'; readonly counter: number; readonly seq: number; readonly insertCount: number }
@@ -26,9 +29,13 @@ export type WriterMessage =
 const { endpoints, writeTimeoutMs, isPlain, seed } = JSON.parse(process.argv[2]!) as WriterSettings;
 const random = new SeededRandom(seed);
 const confirmations: (() => void)[] = [];
+const outbox: WriterMessage[] = [];
 process.on('disconnect', () => process.exit());
-process.on('message', (caller: number) => confirmations[caller]!());
+process.on('message', (callers: number[]) => {
+  for (const caller of callers) confirmations[caller]!();
+});
 const client = await connect(endpoints);
+setPriority(Math.min(19, getPriority() + NICENESS));
 await Promise.all(Array.from({ length: CALLER_COUNT }, (_, caller) => writeForEver(caller)));
 
 async function writeForEver(caller: number): Promise<never> {
@@ -62,5 +69,5 @@ async function writeOne(caller: number, counter: number): Promise<void> {
 }
 
 function send(message: WriterMessage): void {
-  process.send!(message);
+  if (outbox.push(message) === 1) setImmediate(() => process.send!(outbox.splice(0)));
 }
