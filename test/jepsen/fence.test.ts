@@ -72,8 +72,7 @@ for (const database of DATABASES) {
     let counterCount = 0;
 
     before(async function () {
-      const [server, client] = database.programs.map(findProgram);
-      if (server === undefined || client === undefined) return this.skip();
+      const [server = this.skip(), client = this.skip()] = database.programs.map(findProgram);
       const folder = mkdtempSync(join(tmpdir(), 'seqsvr-fence-'));
       cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
       const started = await database.start({ server, client }, folder);
