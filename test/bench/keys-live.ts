@@ -1,11 +1,13 @@
 import { SeqClient } from '../../src/client/client.js';
 import type { TestCluster } from '../jepsen/cluster.js';
 import { freePorts } from '../jepsen/ports.js';
+import { pause } from '../jepsen/until.js';
 import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from './metered-cluster.js';
 
 const KEY_COUNTS = [1_000, 1_000_000];
 const RATE_COUNTER_COUNT = 100_000;
 const RATE_MS = 3_000;
+const SETTLE_MS = 50;
 const SAMPLE_COUNT = 10_000;
 
 const keyAt = (index: number): string => `inbox/${index}`;
@@ -60,6 +62,9 @@ async function measureDrain(cluster: TestCluster, { client, metricsUrl }: { clie
     1000 * Number(/^nodejs_eventloop_lag_max_seconds\S* (.+)$/m.exec(await (await fetch(metricsUrl)).text())?.[1]);
   const before = await sample();
   await cluster.start('alloc-2');
+  // The first scrape is itself a long turn.
+  await scrapeLagMs();
+  await pause(SETTLE_MS);
   await scrapeLagMs();
   const startMs = performance.now();
   await cluster.stop('alloc-1');

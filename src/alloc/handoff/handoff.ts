@@ -13,7 +13,7 @@ import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
 /** Key sections are decoded as they are installed, so further ones wait for a later turn of the event loop. */
-const KEY_INSTALLS_PER_TURN_MAX = 8;
+const KEY_INSTALLS_PER_TURN_MAX = 2;
 
 interface HandoffCoordinatorOptions {
   readonly id: AllocId;
