@@ -102,7 +102,7 @@ describe('seqctl import into a real cluster', function () {
   it('from all masters of a Redis Cluster, with TLS and a user who may only read, and not while one of them is away', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const tls = await certificates();
-    // As few rights as the import needs: OPERATIONS.md names them.
+    // As few rights as the import needs: docs/migration.md names them.
     const acl = ['importer', 'on', '>geheim', '~user:*', '+scan', '+get', '+cluster|slots', '+cluster|nodes'];
     const redis = await startRedisCluster(program, folder('redis-cluster'), { tls, acl });
     try {

@@ -211,8 +211,8 @@ describe('a node with an admin port', function () {
       expect(peerMethods.length).to.be.greaterThan(0);
     });
 
-    it('is what OPERATIONS.md says: every name, with its type and its place, and no other', async () => {
-      const rows = [...readFileSync('OPERATIONS.md', 'utf8').matchAll(/^\| `((?:seqsvr|grpc)_\w+)` \| (\w+) \| (\w+) \|/gm)];
+    it('is what docs/metrics.md says: every name, with its type and its place, and no other', async () => {
+      const rows = [...readFileSync('docs/metrics.md', 'utf8').matchAll(/^\| `((?:seqsvr|grpc)_\w+)` \| (\w+) \| (\w+) \|/gm)];
       const told = rows.flatMap(([, name, type, where]) =>
         (where === 'both' ? ['store', 'alloc'] : [where]).map((role) => `${role} ${name} ${type}`),
       );
