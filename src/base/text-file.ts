@@ -22,10 +22,13 @@ export function readTextFile(path: string, what = 'file'): string {
 /** Decodes a whole file. Line endings become '\n', byte-order marks are removed, and invalid bytes become U+FFFD. */
 export function decodeText(bytes: Uint8Array): string {
   const decoder = new TextFileDecoder();
-  return decoder.write(bytes) + decoder.end();
+  return (decoder.write(bytes) + decoder.end()).replaceAll('\uFEFF', '');
 }
 
-/** Decodes a stream as decodeText() decodes a file. A yielded chunk may end in the middle of a line. */
+/**
+ * Decodes a stream as decodeText() decodes a file, but keeps U+FEFF inside a line, where it may be part of a key.
+ * A yielded chunk may end in the middle of a line.
+ */
 export async function* decodeChunks(chunks: AsyncIterable<Uint8Array | string>): AsyncGenerator<string> {
   const decoder = new TextFileDecoder();
   for await (const chunk of chunks) yield decoder.write(typeof chunk === 'string' ? Buffer.from(chunk) : chunk);
@@ -38,6 +41,7 @@ class TextFileDecoder {
   #first: Uint8Array = new Uint8Array();
   /** True if the previous chunk ended with '\r', which may be the first half of '\r\n'. */
   #endsWithReturn = false;
+  #isAtLineStart = true;
 
   write(chunk: Uint8Array): string {
     if (this.#decoder !== undefined) return this.#normalize(this.#decoder.decode(chunk, { stream: true }));
@@ -52,12 +56,15 @@ class TextFileDecoder {
     return this.#normalize(last) + (this.#endsWithReturn ? '\n' : '');
   }
 
-  /** Removes byte-order marks anywhere in the text, because concatenated files also have them in the middle. */
+  /** Removes byte-order marks at the start of any line, because concatenated files also have them in the middle. */
   #normalize(text: string): string {
     if (text === '') return '';
     const whole = this.#endsWithReturn ? `\r${text}` : text;
     this.#endsWithReturn = whole.endsWith('\r');
-    return (this.#endsWithReturn ? whole.slice(0, -1) : whole).replaceAll(/\r\n?/g, '\n').replaceAll('\uFEFF', '');
+    const lines = (this.#endsWithReturn ? whole.slice(0, -1) : whole).replaceAll(/\r\n?/g, '\n').replaceAll(/\n\uFEFF+/g, '\n');
+    const normalized = this.#isAtLineStart ? lines.replace(/^\uFEFF+/, '') : lines;
+    if (normalized !== '') this.#isAtLineStart = normalized.endsWith('\n');
+    return normalized;
   }
 }
 

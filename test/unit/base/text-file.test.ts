@@ -35,6 +35,15 @@ describe('a text file', () => {
     });
   }
 
+  it('keeps U+FEFF inside a line of a stream, where it may be part of a key', async () => {
+    const bytes = Buffer.from('\uFEFFa\uFEFFb,5\r\uFEFF\uFEFF"\uFEFFc\u2028\uFEFF",6\n\uFEFF');
+    for (const size of [1, 2, 3, 5, 7, bytes.length]) {
+      let text = '';
+      for await (const piece of decodeChunks(cut(bytes, size))) text += piece;
+      expect(text, `pieces of ${size} bytes`).to.equal('a\uFEFFb,5\n"\uFEFFc\u2028\uFEFF",6\n');
+    }
+  });
+
   it('may be shorter than what tells an encoding', () => {
     expect(['', 'a', 'ab', '\n', '\uFEFF'].map((text) => decodeText(Buffer.from(text)))).to.deep.equal(['', 'a', 'ab', '\n', '']);
     expect(decodeText(utf16('a'))).to.equal('a');
