@@ -205,7 +205,8 @@ async function checkKeys(
   if (abandonsKeys || !(await mayHaveCountedKeys(addedFinder, keys))) return true;
   throw new RefusedError(
     `nothing was done: set ${name} may have counted keys, and only the home set serves keys, so their numbers would repeat; ` +
-      'stop its writers, advance each of its keys in the home set, then give --abandon-keys',
+      'stop its writers, advance each of its keys in the home set, then give --abandon-keys; ' +
+      'if it never served a key, that flag alone is safe (a past crash or a silent AllocSvr also causes this refusal)',
   );
 }
 
