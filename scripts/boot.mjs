@@ -4,16 +4,16 @@ import { spawn } from 'node:child_process';
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { build, dist, exitCodeOf, isProgramBuilt, main, root, stop } from './build.mjs';
+import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from './build.mjs';
 
 const NODE_MIN = [20, 19];
-/** What `npm test` runs, below `test`: the unit tests and one cluster of real processes. `npm run test:full` runs the rest. */
-const QUICK_TESTS = /^(unit\/|jepsen\/e2e\.)/;
+/** What `npm test` runs, below `test`: the unit tests but the slowest, and one live cluster. `npm run test:full` runs the rest. */
+const QUICK_TESTS = /^(unit\/(?!.*(-sweep|\/heap|\/dev)\.test)|jepsen\/e2e\.)/;
 
 const [task, ...args] = process.argv.slice(2);
 const TASKS = {
   build: () => undefined,
-  start: () => runHere(main, ['dev', ...args]),
+  start: () => runHere(bundledMain, ['dev', ...args]),
   test: () => runTests('quick'),
   'test:full': () => runTests('long'),
   'test:matrix': runMatrix,

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { npmCommand } from './npm.mjs';
 
@@ -10,6 +10,8 @@ export const root = fileURLToPath(new URL('..', import.meta.url));
 export const dist = join(root, 'dist');
 /** The built program. */
 export const main = join(dist, 'src', 'cli', 'main.js');
+/** The same program as a bundle, which starts faster. */
+export const bundledMain = join(dist, 'bundle', 'main.js');
 const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc');
 const lock = join(dist, '.boot-lock');
 /** Records which lockfile was installed. */
@@ -54,13 +56,15 @@ async function compile() {
   const compiling = () => run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
   await (existsSync(main) ? compiling() : withProgress('compiling (once)', compiling));
   await import('./assets.mjs');
+  const { bundleProgram } = await import('./bundle.mjs');
+  await bundleProgram({ dist, folder: dirname(bundledMain) });
   chmodSync(main, 0o755);
   writeFileSync(builtStamp, sources);
 }
 
 /** Whether the program was built from the present sources. This takes milliseconds, whereas the compiler takes a second. */
 export function isProgramBuilt() {
-  return existsSync(main) && holds(stamp, lockfileHash()) && holds(builtStamp, sourcesHash());
+  return existsSync(bundledMain) && holds(stamp, lockfileHash()) && holds(builtStamp, sourcesHash());
 }
 
 function sourcesHash() {

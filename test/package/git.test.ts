@@ -45,6 +45,13 @@ describe('a fresh clone', function () {
     expect(late.out).to.match(/^\d+\.\d+\.\d+/);
   });
 
+  it('serves keys and the console after npm start', async () => {
+    const { httpAddress, text } = await startCluster(clone, { stores: 1, allocs: 1 }, ['npm', 'start', '--']);
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"key":"invoice-2026"}' };
+    expect(await (await fetch(`http://${httpAddress}/v1/keys:next`, request)).json()).to.include({ seq: '1' });
+    expect(await (await fetch(/console: (\S+)/.exec(text)![1]!)).text()).to.include('<title>');
+  });
+
   it('can be installed by its git address, with what npm pack has, and serves', async function () {
     const project = strangerProject('git', { type: 'module' });
     if (!(await installInto(project, [`git+${pathToFileURL(clone).href}`], { scripts: true }))) {
