@@ -10,6 +10,11 @@ export interface Command {
 /** Selects the action to run once parsing has finished, so that its failures are never reported as usage errors. */
 export type Choose = (run: () => number | Promise<number>) => void;
 
+/** yargs collects repeated values for all arguments or for none. This keeps only the last value of all but `lists`. */
+export function keepLastValues(args: Record<string, unknown>, lists: ReadonlySet<string>): void {
+  for (const [name, value] of Object.entries(args)) if (name !== '_' && !lists.has(name) && Array.isArray(value)) args[name] = value.at(-1);
+}
+
 /** Infers the handler's argument types from the builder. A command that has subcommands needs no handler. */
 export function defineCommand<Flags>(build: (parser: Argv) => Argv<Flags>, handle?: (args: ArgumentsCamelCase<Flags>) => void): Command {
   return { build, handle: (args) => handle?.(args as ArgumentsCamelCase<Flags>) };

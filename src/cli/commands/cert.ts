@@ -11,7 +11,7 @@ import { parseName } from '../../model/ids.js';
 import { principalOfAltNames, type Role } from '../../rpc/auth/access.js';
 import { readCertificates } from '../../rpc/auth/tls-material.js';
 import type { KeyedCertificate, Validity } from '../cert/x509.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, parseFormat, parseInteger } from '../connection.js';
 import { type Column, type Format, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
@@ -135,6 +135,8 @@ function addInspect(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: St
     'Show the contents and expiry of certificates',
     (leaf) =>
       asLeaf(leaf)
+        .parserConfiguration({ 'duplicate-arguments-array': true })
+        .middleware((args) => keepLastValues(args, new Set(['files'])))
         .positional('files', { type: 'string', array: true, demandOption: true, describe: 'Certificate files (PEM)' })
         .option('warn-days', {
           type: 'string',

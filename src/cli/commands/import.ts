@@ -1,6 +1,6 @@
 import { SeqError, show } from '../../base/errors.js';
 import { SEQ_MAX } from '../../model/ids.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
 import { DRY_RUN, LONG_RUNNING_OPTIONS, parseConnection, YES } from '../connection.js';
 import type { ImportSource } from '../import/import.js';
 import { parseRedis, REDIS_PASSWORD_VARIABLE } from '../import/redis-options.js';
@@ -101,12 +101,12 @@ export function importCommand(streams: Streams, choose: Choose): Command {
  * for conflicting source flags.
  */
 function withoutDuplicates(args: Record<string, unknown>): void {
-  for (const [flag, value] of Object.entries(args)) {
-    if (flag === '_' || REPEATABLE.has(flag) || !Array.isArray(value)) continue;
-    if (SOURCE_FLAGS.includes(flag) && new Set(value).size > 1)
+  for (const flag of SOURCE_FLAGS) {
+    const value = args[flag];
+    if (Array.isArray(value) && new Set(value).size > 1)
       throw new SeqError('INVALID_ARGUMENT', `--${flag} is given more than once; run a separate import for each source`);
-    args[flag] = value.at(-1);
   }
+  keepLastValues(args, REPEATABLE);
 }
 
 /** yargs returns an array for a repeated flag, despite its declared type. */

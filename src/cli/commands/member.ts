@@ -178,6 +178,7 @@ function addConfig(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
         .options({ from: { type: 'string', describe: 'Config file of any store, from which to copy TLS and timing settings', requiresArg: true } })
         .option('peer-address', { type: 'string', describe: 'Its host:port for other StoreSvrs (default: as before, or PORT+10)', requiresArg: true })
         .option('data-dir', { type: 'string', describe: 'Its data directory (default: as in --from, or /var/lib/seqsvr/NAME)', requiresArg: true })
+        .option('dry-run', DRY_RUN)
         .example('$0 member config store-2 --from store-2.yaml --out new.yaml', 'Prepare store-2 to rejoin after its disk was replaced')
         .example('$0 member config store-4 10.0.0.4:7071 --out store-4.yaml', 'Prepare a store on a new machine'),
     (args) =>
@@ -188,7 +189,7 @@ function addConfig(group: Argv<ConnectionFlags>, streams: Streams, choose: Choos
           peerAddress: args['peer-address'] === undefined ? undefined : parseTarget(args['peer-address'], '--peer-address'),
           dataDir: args['data-dir'],
         };
-        return memberConfig({ ...parseConnection(args), ...store, from: args.from, out: args.out }, streams);
+        return memberConfig({ ...parseConnection(args), ...store, from: args.from, out: args.out, isDryRun: args['dry-run'] }, streams);
       }),
   );
 }
@@ -682,7 +683,7 @@ function requireJoinable({ standing, quarantine }: StoreStatus, { name, address 
 
 /** `seqctl member config NAME` writes the config of a joining store. Throws RefusedError if the file exists. */
 async function memberConfig(
-  args: ConnectionArgs & Omit<JoiningStore, 'template'> & { readonly from: string | undefined; readonly out: string },
+  args: ConnectionArgs & Omit<JoiningStore, 'template'> & { readonly from: string | undefined; readonly out: string; readonly isDryRun: boolean },
   streams: Streams,
 ): Promise<number> {
   // Loaded on demand, because only this subcommand needs the config schema.
@@ -697,6 +698,7 @@ async function memberConfig(
     const { clusterId } = best.status;
     const text = joiningConfig({ ...args, template }, { clusterId, geometry, members, hasTls: args.tls !== undefined });
     const { dataDir, advertise, tls } = storeConfigOf({ file: out, text });
+    if (args.isDryRun) return printDryRun(streams, args, { command: 'member config', change: `this writes ${out} for ${name} at ${advertise}` });
     writeNew(out, text);
     print(output, args.output, { kind: 'MemberConfig', body: { clusterId, name, file: out }, table: `${out}\n` });
     if (tls !== undefined) output.talk(`it needs the certificates under 'tls' in the file; 'seqctl cert create-node' creates them`);

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { createCa, createLeaf, inspectCerts, type LeafArgs, certificateRow } from '../../../../src/cli/commands/cert.js';
+import { runProgram } from '../../../../src/cli/program.js';
 import { principalOfAltNames } from '../../../../src/rpc/auth/access.js';
 import { errorOf } from '../../rpc/fixture.js';
 
@@ -67,6 +68,12 @@ describe('seqctl cert', () => {
   it('warns of what ends soon, with exit code 4', () => {
     expect(inspectCerts({ files: [at('ca.crt'), at('a1.crt')], warnDays: 31, output: 'table' }, output)).to.equal(4);
     expect(said.talk).to.match(/^warning: .*a1\.crt: a1: ends soon \(\d{4}-/);
+  });
+
+  it('inspects every file of the command line, and takes the last of a repeated flag', async () => {
+    const line = ['cert', 'inspect', at('a1.crt'), at('ca.crt'), '--warn-days', '1', '--warn-days', '31', '-o', 'json'];
+    expect(await runProgram(line, { name: 'seqctl', output })).to.equal(4);
+    expect(JSON.parse(said.out).certificates).to.have.length(2);
   });
 
   it('knows what has expired and what does not count yet', () => {
