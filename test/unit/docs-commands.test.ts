@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { COMMANDS } from '../../src/cli/command-tree.js';
 
-const PAGES = [...readdirSync('.'), ...readdirSync('docs', { recursive: true }).map((name) => `docs/${name}`)].filter(
+const PAGES = [...readdirSync('.'), ...readdirSync('docs', { recursive: true, encoding: 'utf8' }).map((name) => `docs/${name}`)].filter(
   (name) => name.endsWith('.md') && name !== 'CHANGELOG.md',
 );
 /** A command at the beginning of a line of code, or of a part of it: after variables, npx or bin/, sudo, with flags before it, `&&`, `|` or `$(`. */

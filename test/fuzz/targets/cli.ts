@@ -128,6 +128,6 @@ function lineOf(random: SeededRandom): string[] {
   const group = random.pick(Object.keys(COMMANDS));
   const command = COMMANDS[group] ?? [];
   const words = [group, ...(command.length > 0 ? [random.pick(command)] : [])];
-  for (let left = random.below(5); left > 0; left -= 1) words.push(random.pick(random.chance(0.5) ? FLAGS : VALUES));
+  for (let left = random.chance(0.3) ? 0 : random.below(5); left > 0; left -= 1) words.push(random.pick(random.chance(0.5) ? FLAGS : VALUES));
   return words;
 }

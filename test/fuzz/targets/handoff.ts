@@ -9,7 +9,6 @@ import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Seq, type Slot, toEpoch, toSectionId } from '../../../src/model/ids.js';
 import type { ChannelPool } from '../../../src/rpc/client/channel-pool.js';
 import { PullResponse } from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
-import type { Assignment } from '../../../src/store/client/client.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
 import { type Frame, packFrames, unpackFrames } from '../frames.js';
@@ -75,7 +74,7 @@ export const handoff: Target = {
       saved: undefined,
     });
     sections.adopt([{ ...RUN, base, maxSeq: base, handoff: { epoch: EPOCH, digest, from: parseAllocId('a'), fromAddress: 'a:1' } }]);
-    handover.adopted({ incoming: [] } as unknown as Assignment, () => NEXT_EPOCH);
+    handover.adopted({ incoming: [] }, () => NEXT_EPOCH);
     await clock.elapse(2_000);
     await handover.installing(SECTION);
     handover.stop();

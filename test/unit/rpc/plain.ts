@@ -19,7 +19,8 @@ export function randomPlain(type: protobuf.Type, random: SeededRandom, depth = 0
   for (const field of type.fieldsArray) {
     const { name } = field.resolve();
     const one = (): Value => randomValue(field, random, depth);
-    if (field.repeated) plain[name] = depth >= DEPTH_MAX ? [] : Array.from({ length: random.below(4) }, one);
+    if (field.map) plain[name] = Object.fromEntries(TEXTS.filter(() => random.chance(0.5)).map((key) => [key, one()]));
+    else if (field.repeated) plain[name] = depth >= DEPTH_MAX ? [] : Array.from({ length: random.below(4) }, one);
     else if (choiceOf(field) !== null) continue;
     else if (field.partOf !== null) {
       if (random.chance(0.8)) plain[name] = one();
@@ -51,6 +52,8 @@ function randomValue({ type, resolvedType }: protobuf.Field, random: SeededRando
     case 'uint32':
     case 'fixed32':
       return random.chance(0.6) ? random.pick(EXTREMES_32) : random.below(2 ** 32);
+    case 'double':
+      return random.pick([0, -1.5, 0.1, 2 ** 53]);
     case 'bool':
       return random.chance(0.5);
     case 'string':

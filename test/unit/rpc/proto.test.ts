@@ -27,6 +27,8 @@ const GENERATED: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'seqsvr/v1/seq.proto': seq,
   'seqsvr/v1/store.proto': store,
 };
+/** The codec that is generated for the entries of a map field. */
+const MAP_ENTRY = /_\w+Entry$/;
 const ROUNDS = 60;
 
 interface Codec {
@@ -60,7 +62,9 @@ describe('the generated code matches the .proto files', () => {
     expect(files.sort()).to.deep.equal(Object.keys(GENERATED));
     const named = new Set(objects.map((object) => `${fileOf(object)} ${object.name}${object instanceof protobuf.Service ? 'Service' : ''}`));
     const made = Object.entries(GENERATED).flatMap(([file, module]) =>
-      Object.entries(module).flatMap(([name, value]) => (isCodec(value) || name.endsWith('Service') ? [`${file} ${name}`] : [])),
+      Object.entries(module).flatMap(([name, value]) =>
+        (isCodec(value) && !MAP_ENTRY.test(name)) || name.endsWith('Service') ? [`${file} ${name}`] : [],
+      ),
     );
     expect(made.filter((name) => !named.has(name))).to.deep.equal([]);
     const coded = objects.filter((object) => object instanceof protobuf.Type || object instanceof protobuf.Service);

@@ -241,7 +241,7 @@ describe('the start of a log on disk', function () {
     it('is refused, and no damage, when a newer program has raised it further', async () => {
       const identity = (await findIdentity(path))!;
       await fixture.tamper((db) => db.put('owner', encodeOwner(identity, 7)));
-      await expectError(openAt(path), UnknownLevelError, 'is of a cluster at level 7, and this program knows levels up to 1: start a newer one');
+      await expectError(openAt(path), UnknownLevelError, 'is of a cluster at level 7, and this program knows levels up to 2: start a newer one');
     });
 
     it('is damaged when its owner is another one, or not as written', async () => {
