@@ -6,7 +6,6 @@ import type { AllocNode } from '../../src/alloc/node.js';
 import { AllocServer, type AllocServerOptions } from '../../src/alloc/server.js';
 import { SeqError } from '../../src/base/errors.js';
 import { type Incarnation, parseIncarnation } from '../../src/model/ids.js';
-import { stableAfterMsOf } from '../../src/model/stable.js';
 import type { WatchCountersResponse } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { SimNet } from './net.js';
 import { type MachineClock, SimProcess } from './process.js';
@@ -136,8 +135,8 @@ export class AllocHost implements SavedCounters {
     const { node } = this;
     const { witness } = this.#options;
     if (node?.table === undefined) return;
-    const stableAfterMs = stableAfterMsOf(node.table);
-    if (events.some(({ latestStableInMs }) => latestStableInMs > stableAfterMs + 1)) witness.reached('watch.spread');
+    const waits = events.filter(({ stable }) => stable === undefined).map(({ latestStableInMs }) => latestStableInMs);
+    if (new Set(waits).size > 5) witness.reached('watch.spread');
     if (events.length > 0) return;
     if (node.leaseLeftMsAt(this.machine.now()) > 0) witness.reached('watch.heartbeat');
     else witness.onBug(this.name, new Error('a watch got a heartbeat from an AllocSvr without a lease'));

@@ -27,8 +27,11 @@ const EVENT_EVERY_MS = 100;
 const LATEST_DELAY_MS = 250;
 /** After a takeover this many watches of idle counters are woken without delay. They are too few to be a burst. */
 export const UNSPREAD_WATCHES_MAX = 100;
-/** The multiples of this fraction are spread evenly over [0, 1), however many there are. */
-const GOLDEN_FRACTION = (Math.sqrt(5) - 1) / 2;
+/**
+ * Each further one is woken this much later, wrapping around at the write timeout. The step is small because a counter
+ * that looks idle may have a record from just before the takeover.
+ */
+const SPREAD_STEP_MS = 1;
 
 /** A watch or a long poll. */
 interface Watcher {
@@ -117,7 +120,7 @@ export class Watchers {
     const { writeTimeoutMs } = this.#node.stability.timeline;
     const count = nowMs - this.#spread.lastAtMs > writeTimeoutMs ? 1 : this.#spread.count + 1;
     this.#spread = { count, lastAtMs: nowMs };
-    return count <= UNSPREAD_WATCHES_MAX ? 0 : Math.floor(((count * GOLDEN_FRACTION) % 1) * writeTimeoutMs);
+    return (Math.max(0, count - UNSPREAD_WATCHES_MAX) * SPREAD_STEP_MS) % writeTimeoutMs;
   }
 
   #onSettled(counter: CounterLocation): void {
@@ -296,7 +299,7 @@ export class WatchStream {
   #report(watch: Watch, { stable, latest, latestStableInMs, epoch }: Stability, nowMs: number): void {
     const { node, watchers } = this.#options;
     const { section, slot } = watch.counter;
-    const hasOnlyJumped = stable === undefined && node.sections.at(section)?.current(slot).exact === false;
+    const hasOnlyJumped = stable === undefined && latest > watch.after && node.sections.at(section)?.current(slot).exact === false;
     const spreadMs = hasOnlyJumped ? watchers.nextSpreadMs(nowMs) : 0;
     watch.quietUntilMs = spreadMs === 0 ? nowMs : nowMs + latestStableInMs + spreadMs;
     if (stable !== undefined && stable > watch.after) watch.after = stable;

@@ -266,11 +266,21 @@ describe('readers of an AllocSvr', () => {
 
     it('is woken with many others spread over the write timeout after a takeover', async () => {
       assign('a', 1);
-      stream.send({ add: Array.from({ length: UNSPREAD_WATCHES_MAX + 200 }, (_, at) => watchOf(1_000 + at)) });
+      for (const [batch, length] of [UNSPREAD_WATCHES_MAX, 1_000, 1_000].entries())
+        stream.send({ add: Array.from({ length }, (_, at) => ({ ...watchOf(1_000 + at), watchId: 1_000 * (batch + 1) + at })) });
       const promisedMs = stream.responses.splice(0).flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs - STABLE_AFTER_MS));
       expect(Math.max(...promisedMs)).to.be.within(0.9 * WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MS);
-      expect((await eventsWithin(1_300)).length).to.be.closeTo(UNSPREAD_WATCHES_MAX, 5);
-      for (let quarter = 0; quarter < 4; quarter++) expect((await eventsWithin(WRITE_TIMEOUT_MS / 4)).length).to.be.closeTo(50, 5);
+      expect((await eventsWithin(1_300)).length).to.be.closeTo(UNSPREAD_WATCHES_MAX, 50);
+      for (let quarter = 0; quarter < 4; quarter++) expect((await eventsWithin(WRITE_TIMEOUT_MS / 4)).length).to.be.closeTo(500, 50);
+    });
+
+    it('is delayed after a takeover by only a millisecond for each watch that will be woken before it', async () => {
+      assign('a', 1);
+      stream.send({ add: Array.from({ length: 500 }, (_, at) => ({ ...watchOf(1_500 + at), after: 100n })) });
+      stream.send({ add: Array.from({ length: UNSPREAD_WATCHES_MAX + 50 }, (_, at) => watchOf(1_000 + at)) });
+      const promisedMs = stream.responses.splice(0).flatMap(({ events }) => events.map(({ latestStableInMs }) => latestStableInMs));
+      expect(Math.max(...promisedMs)).to.equal(STABLE_AFTER_MS + 50);
+      expect(await eventsWithin(STABLE_AFTER_MS + 100)).to.have.length(UNSPREAD_WATCHES_MAX + 50);
     });
 
     it('ends with its stream when a message is too large or the server closes', () => {
