@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import { SeqError, show } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import { type Geometry, sectionCountOf, uidCountOf, UIDS_PER_SECTION_MAX } from './geometry.js';
@@ -124,6 +125,21 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 export function encodeKey(value: unknown): Buffer {
   return Buffer.from(parseKey(value));
 }
+
+/** Writes a key or id into `target` as UTF-8, and returns the offset after it. The text must fit. */
+export function writeText(text: string, target: Buffer, from: number): number {
+  let to = from;
+  // For short ASCII text, this loop is cheaper than a call into Node's encoder.
+  if (text.length <= SHORT_TEXT_MAX) for (let at = 0; at < text.length && text.charCodeAt(at) < 0x80; at++) target[to++] = text.charCodeAt(at);
+  if (to - from < text.length) {
+    target.write(text, from);
+    to = from + Buffer.byteLength(text);
+  }
+  assert(to <= target.length, 'a text fits its buffer, because a truncated key would name another counter');
+  return to;
+}
+
+const SHORT_TEXT_MAX = 48;
 
 /** Throws INVALID_ARGUMENT unless [from, to) holds 1 to 512 bytes of well-formed UTF-8. Allocates nothing otherwise. */
 export function checkKeyBytes(bytes: Uint8Array, from = 0, to = bytes.length): void {

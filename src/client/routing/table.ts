@@ -12,7 +12,7 @@ import {
   showGeometry,
 } from '../../model/geometry.js';
 import { type SectionId, toUid, type Uid } from '../../model/ids.js';
-import { isSameKeySlots, KEY_BYTES_MAX, keySlotOf, type KeySlots, keysNotServedError, servedKeySlotsOf } from '../../model/keys.js';
+import { isSameKeySlots, KEY_BYTES_MAX, keySlotOf, type KeySlots, keysNotServedError, servedKeySlotsOf, writeText } from '../../model/keys.js';
 import { patchTable, type RoutingDelta } from '../../model/routing-delta.js';
 import { type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
@@ -86,7 +86,7 @@ export class RoutingCache {
   slotOf(key: string): number {
     assert(this.#index !== undefined, 'a key is hashed only after a table has arrived');
     if (this.#keySlots === undefined) throw keysNotServedError(this.#index.table);
-    return keySlotOf(this.#keySlots, KEY_BYTES, 0, KEY_BYTES.write(key));
+    return keySlotOf(this.#keySlots, KEY_BYTES, 0, writeText(key, KEY_BYTES, 0));
   }
 
   /** Returns the section of a key slot, or -1 if the slot was computed under another keySlotsVersion. */

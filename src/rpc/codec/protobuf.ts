@@ -1,5 +1,5 @@
-import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
+import { writeText } from '../../model/keys.js';
 
 /** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1, and tags have one byte. */
 
@@ -324,10 +324,8 @@ export class TextColumnBuffer {
   /** Appends a text, which must fit. Call it for every index in order; index 0 starts a new column. */
   put(index: number, text: string | Uint8Array): void {
     const from = index === 0 ? 0 : this.#sizeBytes;
-    const to = from + (typeof text === 'string' ? Buffer.byteLength(text) : text.length);
-    assert(to <= this.#bytes.length, 'a text fits its column, because a truncated key would name another counter');
-    if (typeof text === 'string') this.#bytes.write(text, from);
-    else this.#bytes.set(text, from);
+    if (typeof text !== 'string') this.#bytes.set(text, from);
+    const to = typeof text === 'string' ? writeText(text, this.#bytes, from) : from + text.length;
     this.#sizeBytes = to;
     this.ends.put(index, to);
   }

@@ -19,6 +19,14 @@ const VECTORS = [
 ];
 
 describe('keys', () => {
+  it('are written as UTF-8 whatever their length and script, and never cut short', () => {
+    for (const key of ['a', '\0\x7f', 'ab\x80', 'é-ada', 'inbox/🙂', 'x'.repeat(48), 'x'.repeat(49)]) {
+      const target = Buffer.alloc(3 + Buffer.byteLength(key));
+      expect(target.subarray(3, keys.writeText(key, target, 3))).to.deep.equal(Buffer.from(key));
+      expect(() => keys.writeText(key, target, 4)).to.throw('a text fits');
+    }
+  });
+
   it('hash like the reference implementation, wherever they lie in a buffer', () => {
     const padded = Uint8Array.of(0xff, 0xff, 0xff, ...BYTES);
     expect(VECTORS.map((_, size) => keys.sipHashLow(SECRET, padded, 3, 3 + size) >>> 0)).to.deep.equal(VECTORS);
