@@ -93,7 +93,11 @@ export const LONG_RUNNING_OPTIONS = {
 
 /** Options for commands that take a uid or a key. parseCounterArgs() explains the two meanings of --key. */
 export const COUNTER_OPTIONS = {
-  key: { type: 'string', describe: 'Key to use instead of a uid: any text of 1 to 512 bytes (with a uid: same as --tls-key)', requiresArg: true },
+  key: {
+    type: 'string',
+    describe: 'Key to use instead of a uid: any text of 1 to 512 bytes. With a uid, the same as --tls-key [env SEQSVR_KEY]',
+    requiresArg: true,
+  },
   'tls-key': CONNECTION_OPTIONS.key,
 } as const satisfies Record<string, Options>;
 

@@ -122,6 +122,7 @@ const STEPS: readonly Step[] = [
   { line: 'section move 42949 --to OTHER --yes', kind: 'SectionMoves' },
   { line: 'section pin 42949 --dry-run', kind: 'DryRun' },
   { line: 'section pin 42949', kind: 'SectionsPinned' },
+  { line: 'section pin 42949..42950', codes: [2], says: 'no sections 42949+2' },
   { line: 'section pin 43205..43206', codes: [2], says: 'no sections 43205+2' },
   { line: 'section unpin 42949 --reason done', kind: 'SectionsPinned' },
   { line: 'section rebalance --dry-run', kind: 'SectionMoves' },

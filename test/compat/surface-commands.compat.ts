@@ -16,6 +16,21 @@ import { loadVersion, type Version } from './surface/version.js';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;
+/** Defaults that docs/compatibility.md lists as corrected. */
+const CORRECTED_DEFAULTS = [`cert create-client: --days is no longer 'default: "90"'`];
+/**
+ * Fields that a result about a key or a key section lacks. No command line of the release asks for such a result, and
+ * its transcript checks live that results about uids still have them.
+ */
+const ABSENT_FOR_KEYS = [
+  'Sequence.uid',
+  'CurrentSequence.uid',
+  'Section.section.firstUid',
+  'Section.section.lastUid',
+  'Bench.violations[].uid',
+  'PerformanceCheck.bench.violations[].uid',
+  'Import.behind[].uid',
+].map((field) => `${field} was uint64, and is uint64?`);
 
 describe('a script for the released commands', function () {
   this.timeout(60_000);
@@ -53,13 +68,13 @@ describe('a script for the released commands', function () {
     }
     figure(this, `${paths.length} commands, ${flagCount} flags`);
     expect(flagCount).to.be.greaterThan(900);
-    expect(lost).to.deep.equal([]);
+    expect(lost).to.deep.equal(CORRECTED_DEFAULTS);
   });
 
   it('finds every field in the JSON of every command', function () {
     const kinds = Object.keys(old.shapes);
     figure(this, `${kinds.length} kinds`);
-    expect(kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind))).to.deep.equal([]);
+    expect(kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind))).to.deep.equal(ABSENT_FOR_KEYS);
   });
 
   it('gets the same exit codes from a node that cannot start', async function () {

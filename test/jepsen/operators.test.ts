@@ -35,7 +35,7 @@ describe('seqctl against real clusters under load', function () {
       TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry: second, keySlots: 0 } }),
     ]);
     // So few that no section is called 50 times a second: then all weigh the same, and a third of them is a third of the load.
-    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 2, seed: 4 });
+    workload = await Workload.start({ endpoints: cluster.endpoints, uids, history, workers: 1, seed: 4 });
   });
 
   afterEach(function () {

@@ -167,6 +167,7 @@ class PlacementHandlers {
     const { node, placement } = this.#parts;
     node.requireLeading();
     const range = { firstSection, sectionCount };
+    this.#requireOneKind(range);
     const moves = await placement.move(range, parseAllocId(toAllocId), { isDryRun, reason: this.#auditInfo(reason).reason });
     return { moves: moves.map((move) => this.#moveToWire(move)) };
   }
@@ -183,8 +184,19 @@ class PlacementHandlers {
 
   async pin({ firstSection, sectionCount, isOver, reason }: wire.PinSectionsRequest): Promise<wire.PinSectionsResponse> {
     const range = { firstSection: toSectionId(firstSection), sectionCount };
+    this.#parts.node.requireLeading();
+    this.#requireOneKind(range);
     const result = await this.#propose({ type: 'pin', ...range, isPinned: !isOver, ...this.#auditInfo(reason) });
     return { changedCount: result.type === 'decided' ? result.sectionCount : 0 };
+  }
+
+  /** A range that overshoots the last uid section is a mistake, and must not take key sections along. */
+  #requireOneKind({ firstSection, sectionCount }: { readonly firstSection: number; readonly sectionCount: number }): void {
+    const firstKeySection = sectionCountOf(this.#cluster.geometry);
+    if (this.#cluster.keySlots !== undefined && firstSection < firstKeySection && firstSection + sectionCount > firstKeySection)
+      throw invalid(
+        `there are no sections ${firstSection}+${sectionCount} of one kind: uid sections end at ${firstKeySection - 1}, and key sections follow`,
+      );
   }
 
   async setPolicy({ policy, reason }: wire.SetPolicyRequest): Promise<wire.SetPolicyResponse> {

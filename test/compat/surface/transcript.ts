@@ -7,6 +7,8 @@ import { projectRoot } from '../../project-root.js';
 const PROMISED = 'seqctl |ends with 130|has exit code 3|is healthy|is degraded';
 /** The check of the words on stderr, as the released transcript has it. */
 const TALK_CHECK = /^ +if \(says !== undefined\) .*\n/m;
+/** The check that rejects added fields in JSON. A later release may add fields. */
+const ADDED_FIELDS_CHECK = /^ +\.\.\.unknown\.map.*\n/m;
 /** Modules that the transcript runs. They come from this build. */
 const UNDER_TEST = ['cli/main', 'cli/program', 'client/client'];
 /** Modules from which the transcript takes its expectations and helpers. They come from the released build. */
@@ -31,9 +33,8 @@ export function runTranscript(root: string, folder: string): TranscriptRun {
   }
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
   const file = join(tests, 'transcript', 'transcript.test.ts');
-  const text = readFileSync(file, 'utf8');
-  if (!TALK_CHECK.test(text)) throw new Error(`${file} does not look at what is said on stderr`);
-  writeFileSync(file, text.replace(TALK_CHECK, ''));
+  removeCheck(file, TALK_CHECK);
+  removeCheck(join(tests, 'transcript', 'shape.ts'), ADDED_FIELDS_CHECK);
   const report = join(folder, 'report.json');
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
   const reporter = ['--reporter', 'json', '--reporter-option', `output=${report}`];
@@ -43,6 +44,12 @@ export function runTranscript(root: string, folder: string): TranscriptRun {
     stdio: ['ignore', 'ignore', 'pipe'],
   });
   return readReport(report, stderr);
+}
+
+function removeCheck(file: string, check: RegExp): void {
+  const text = readFileSync(file, 'utf8');
+  if (!check.test(text)) throw new Error(`${file} has no line like ${check}`);
+  writeFileSync(file, text.replace(check, ''));
 }
 
 function readReport(file: string, talk: string): TranscriptRun {
