@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { formatDuration, parseDurationMs } from '../base/duration.js';
 import { messageOf, SeqError, show } from '../base/errors.js';
 import { isWildcard, splitAddress } from '../model/address.js';

@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import type { Kind } from './fields.js';
 
 /** The description of one config key, extracted from its schema. */

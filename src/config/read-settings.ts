@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { closest } from '../base/did-you-mean.js';
 import { SeqError, show } from '../base/errors.js';
 import type { ConfigDocument, ConfigProblem, KeyPath } from './document.js';

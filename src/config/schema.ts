@@ -1,4 +1,4 @@
-import { z } from 'zod';
+import * as z from 'zod';
 import { type AdvanceLimits, DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX, type QuotaLimits } from '../alloc/api/limits.js';
 import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.js';
 import { show } from '../base/errors.js';
