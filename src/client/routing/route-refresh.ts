@@ -3,12 +3,17 @@ import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import type { CallOptions } from '../../rpc/client/channel.js';
+import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
 import { closedError } from '../errors.js';
 
-/** The timeout for fetching the table from one node. */
-const FETCH_TIMEOUT_MS = 1_000;
-/** The delay before another node is queried in parallel, so that the timeouts of dead seeds do not add up. */
-const HEDGE_MS = 100;
+const WAITS = {
+  /** The timeout for fetching the table from one node. */
+  timeoutMs: 1_000,
+  /** The delay before another node is queried in parallel, so that the timeouts of dead seeds do not add up. */
+  hedgeMs: 100,
+};
+/** In a busy process the replies lie unread, and hedging or retrying would multiply the connections that keep it busy. */
+const BUSY_START_WAITS = { timeoutMs: 4_000, hedgeMs: 3_000 };
 /** The minimum interval between fetches, however many calls are waiting for a newer table. */
 const FETCH_INTERVAL_MIN_MS = 50;
 /** The maximum number of nodes from the table that one refresh queries in addition to the seeds. */
@@ -68,12 +73,22 @@ export class RouteRefresh {
     if (earlyMs > 0) await sleep(clock, earlyMs, this.#canceller);
     this.#startedAtMs = clock.nowMs();
     this.count += 1;
-    const error = await this.#fetch();
+    const isBusyStart = this.#options.known().length === 0 && (await this.#isProcessBusy());
+    if (this.#canceller.aborted) return closedError();
+    const error = await this.#fetch(isBusyStart ? BUSY_START_WAITS : WAITS);
     if (error !== undefined) this.#options.onFailure();
     return error;
   }
 
-  #fetch(): Promise<SeqError | undefined> {
+  /** Detects a process that starts hundreds of clients at once: their work delays the next turn of the event loop. */
+  async #isProcessBusy(): Promise<boolean> {
+    const { clock } = this.#options;
+    const dueMs = clock.nowMs();
+    await new Promise<void>((resolve) => clock.defer(resolve));
+    return timeoutFactorAt(clock.nowMs(), dueMs) > 1;
+  }
+
+  #fetch({ hedgeMs, timeoutMs }: typeof WAITS): Promise<SeqError | undefined> {
     const { clock, fetchFrom } = this.#options;
     const queue = this.#candidates();
     const canceller = this.#canceller;
@@ -101,8 +116,8 @@ export class RouteRefresh {
           return;
         }
         openCount++;
-        cancelHedge = clock.after(HEDGE_MS, queryNext);
-        fetchFrom(address, { timeoutMs: FETCH_TIMEOUT_MS, signal }).then(
+        cancelHedge = clock.after(hedgeMs, queryNext);
+        fetchFrom(address, { timeoutMs, signal }).then(
           () => finish(() => resolve(undefined)),
           (thrown: unknown) => {
             openCount--;

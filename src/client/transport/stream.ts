@@ -6,6 +6,7 @@ import type { Uint64Parts } from '../../base/uint64.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
+import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
 import { encodeOpsFrame, exchangeMethod, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
@@ -21,6 +22,8 @@ export const FLUSH_THRESHOLD_OPS = 128;
 const FRAMES_PENDING_MAX = 1_000;
 /** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
 const SERVER_TIMEOUT_MS = 900;
+/** Replaces ATTEMPT_MAX_MS until the first reply while this process is stalling. */
+const BUSY_CONNECT_MAX_MS = 3_000;
 const FRAME_ID_MAX = 2 ** 32 - 1;
 
 /** Shared by all streams, which is safe because a frame is filled and encoded synchronously. */
@@ -278,20 +281,23 @@ export class OperationStream {
     this.#timerAtMs = atMs;
     this.#cancelTimer = this.#options.clock.after(Math.max(0, atMs - this.#options.clock.nowMs()), () => {
       this.#timerAtMs = Number.POSITIVE_INFINITY;
-      this.#expire(this.#options.clock.nowMs());
+      this.#expire(this.#options.clock.nowMs(), atMs);
     });
   }
 
-  #expire(nowMs: number): void {
+  #expire(nowMs: number, dueMs: number): void {
+    // A late timer shows that this process is too busy to finish connecting. Starting over would add to its load.
+    const isConnecting = this.#lastReplyAtMs === Number.NEGATIVE_INFINITY;
+    const limitMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : ATTEMPT_MAX_MS;
     this.#queue.expire(nowMs);
-    const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + ATTEMPT_MAX_MS <= nowMs);
+    const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + limitMs <= nowMs);
     if (stalled !== undefined) {
       if (stalled.sentAtMs > this.#lastReplyAtMs) this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
-      return this.#fail(new SeqError('TIMEOUT', `no answer within ${ATTEMPT_MAX_MS} ms`, { definite: false }));
+      return this.#fail(new SeqError('TIMEOUT', `no answer within ${limitMs} ms`, { definite: false }));
     }
     for (const frame of this.#frames.values()) {
       if (frame.deadlineMs <= nowMs)
-        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the budget of the call', { definite: false }), ATTEMPT_MAX_MS);
+        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the budget of the call', { definite: false }), limitMs);
       this.#armTimer(frame.deadlineMs);
     }
     this.#armTimer(this.#queue.deadlineMs);

@@ -16,6 +16,20 @@ describe('client/route-refresh', () => {
     expect(fixture.clock.timerCount).to.equal(0);
   });
 
+  for (const [stallMs, known, askedCount] of [
+    [0, [], 3],
+    [200, [], 1],
+    [200, ['a:1'], 3],
+  ] as const) {
+    it(`asks ${askedCount} of 3 slow seeds after a stall of ${stallMs} ms, with ${known.length} nodes in its table`, async () => {
+      const fixture = new Fixture(['a:1', 'b:1', 'c:1'], { delayMs: 2_000, known });
+      const refresh = fixture.route.refresh();
+      fixture.clock.stall(stallMs);
+      await fixture.clock.elapse(3_000);
+      expect([await refresh, fixture.asked.length]).to.deep.equal([undefined, askedCount]);
+    });
+  }
+
   it('is one fetch however many ask for it', async () => {
     const fixture = new Fixture(['a:1']);
     await Promise.all(Array.from({ length: 100 }, () => fixture.route.refresh()));
@@ -92,11 +106,14 @@ describe('client/route-refresh', () => {
   });
 
   it('ends when the client is closed', async () => {
-    const fixture = new Fixture(['a:1'], { hanging: ['a:1'] });
-    const refresh = fixture.route.refresh();
-    fixture.route.close();
-    await refresh;
-    await expectIdle(fixture.clock);
+    for (const isAsking of [false, true]) {
+      const fixture = new Fixture(['a:1'], { hanging: ['a:1'] });
+      const refresh = fixture.route.refresh();
+      if (isAsking) await fixture.clock.settle();
+      fixture.route.close();
+      await refresh;
+      await expectIdle(fixture.clock);
+    }
   });
 });
 
@@ -119,6 +136,7 @@ class Fixture {
 
   constructor(seeds: readonly string[], how: Behaviour = {}) {
     this.#how = how;
+    this.clock.defer = queueMicrotask;
     this.route = new RouteRefresh({
       clock: this.clock,
       random: new SeededRandom(how.seed ?? 1),

@@ -152,6 +152,17 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
+  it('waits up to 3 s for its first reply if the process stalled meanwhile', async () => {
+    const [op] = fixture.send(1);
+    await fixture.turn();
+    fixture.clock.stall(1_200);
+    await fixture.clock.elapse(1_799);
+    expect(op?.results).to.deep.equal([]);
+    await fixture.clock.elapse(1);
+    expect(op?.results).to.deep.equal(['TIMEOUT indefinite']);
+    await fixture.idle();
+  });
+
   it('tells the channel of a frame that nothing was heard since, and of none while others are answered', async () => {
     fixture.send(1);
     await fixture.turn();
