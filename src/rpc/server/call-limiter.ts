@@ -21,10 +21,12 @@ import { type CallStats, MethodStats } from './method-stats.js';
 /** Maximum open calls and streams per server. */
 const CALLS_OPEN_MAX = 10_000;
 /**
- * Maximum open calls from one address. Many clients may share an address, but it must not take the whole capacity. Each
- * call may buffer 64 KiB of unread data.
+ * Maximum open calls from one address, not counting the first call of each further connection: thousands of clients
+ * behind one address hold one stream each. Each call may buffer 64 KiB of unread data.
  */
 export const CALLS_PER_ADDRESS_MAX = 2_048;
+/** Maximum open calls from one address with all of them counted, so that it cannot take the whole capacity. */
+export const CALLS_PER_CROWD_MAX = 8_192;
 /**
  * Maximum calls whose request is incomplete. Above it, the oldest is ended; real clients send the request right after
  * the headers.
@@ -54,7 +56,7 @@ export class CallLimiter {
   readonly audit: Observer<AuditEvent> | undefined;
   /** The calls that are waiting for their request, with their start times, oldest first. */
   readonly #unfinished = new Map<LimitedCall, number>();
-  readonly #countByAddress = new Map<string, number>();
+  readonly #byAddress = new Map<string, AddressCalls>();
   /** `undefined` if no sweep is scheduled. */
   #stopSweeping: (() => void) | undefined;
   /** Stats by gRPC path. The map is bounded because only served methods reach the interceptor. */
@@ -100,7 +102,7 @@ export class CallLimiter {
   /** The work in flight. Streams are excluded because they may stay open indefinitely. */
   get underWay(): UnderWay {
     const streamCount = this.methods.reduce((sum, { type, openCount }) => sum + (type === 'unary' ? 0 : openCount), 0);
-    const countOfAddresses = [...this.#countByAddress.values()].reduce((sum, count) => sum + count, 0);
+    const countOfAddresses = [...this.#byAddress.values()].reduce((sum, { count }) => sum + count, 0);
     return {
       calls: this.stats.openCount - streamCount,
       callsOfAddresses: countOfAddresses - streamCount,
@@ -117,11 +119,9 @@ export class CallLimiter {
 
   /** Counts a new call. Returns false if it exceeds a limit. */
   onOpened(call: LimitedCall): boolean {
-    const from = call.getConnectionInfo().remoteAddress ?? '';
-    const addressCount = (this.#countByAddress.get(from) ?? 0) + 1;
-    this.#countByAddress.set(from, addressCount);
+    const { count, countByPort } = this.#count(call.getConnectionInfo(), 1);
     this.stats.openCount += 1;
-    if (this.stats.openCount > CALLS_OPEN_MAX || addressCount > CALLS_PER_ADDRESS_MAX) {
+    if (this.stats.openCount > CALLS_OPEN_MAX || count > CALLS_PER_CROWD_MAX || count - countByPort.size >= CALLS_PER_ADDRESS_MAX) {
       this.stats.refusedCount += 1;
       return false;
     }
@@ -167,10 +167,7 @@ export class CallLimiter {
 
   onClosed(call: LimitedCall): void {
     const peer = call.getConnectionInfo();
-    const from = peer.remoteAddress ?? '';
-    const left = (this.#countByAddress.get(from) ?? 0) - 1;
-    if (left > 0) this.#countByAddress.set(from, left);
-    else this.#countByAddress.delete(from);
+    this.#count(peer, -1);
     this.stats.openCount -= 1;
     if (this.#unfinished.delete(call)) this.#penalize(peer);
   }
@@ -183,6 +180,17 @@ export class CallLimiter {
   /** Penalizes the caller of a stream that was ended for a protocol violation. */
   onViolation(call: LimitedCall): void {
     this.#penalize(call.getConnectionInfo());
+  }
+
+  #count({ remoteAddress = '', remotePort = 0 }: PeerAddress, change: 1 | -1): AddressCalls {
+    const calls = this.#byAddress.get(remoteAddress) ?? { count: 0, countByPort: new Map<number, number>() };
+    const ofConnection = (calls.countByPort.get(remotePort) ?? 0) + change;
+    if (ofConnection > 0) calls.countByPort.set(remotePort, ofConnection);
+    else calls.countByPort.delete(remotePort);
+    calls.count += change;
+    if (calls.count > 0) this.#byAddress.set(remoteAddress, calls);
+    else this.#byAddress.delete(remoteAddress);
+    return calls;
   }
 
   #statsOf(method: Parameters<ServerInterceptor>[0]): MethodStats {
@@ -213,6 +221,12 @@ export class CallLimiter {
     this.#penalize(call.getConnectionInfo());
     call.abort(reason);
   }
+}
+
+/** The open calls from one address. A port stands for a connection. */
+interface AddressCalls {
+  count: number;
+  readonly countByPort: Map<number, number>;
 }
 
 interface LimitedCallOptions {
@@ -310,7 +324,10 @@ class LimitedCall extends ServerInterceptingCall {
       this.#limiter.onClosed(this);
       return this.#recordOutcome(status.CANCELLED);
     }
-    if (!isWithinLimits) return this.abort(`too many open calls: the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address`);
+    if (!isWithinLimits)
+      return this.abort(
+        `too many open calls: the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address, plus one per connection`,
+      );
     if (isAdmitted) this.#rejectIfCompressed();
   }
 

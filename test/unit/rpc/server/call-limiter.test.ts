@@ -1,7 +1,7 @@
 import type { ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { expect } from 'chai';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
-import { CallLimiter, CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
+import { CallLimiter, CALLS_PER_ADDRESS_MAX, CALLS_PER_CROWD_MAX, REQUEST_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
@@ -9,6 +9,7 @@ type Listener = Parameters<ServerInterceptingCallInterface['start']>[0];
 /** A call as grpc-js brings it, whose request is here at once, or never. */
 class FakeCall {
   hasRequest = true;
+  remotePort = 1;
   readonly incomingEncoding = 'identity';
   readonly decoder = { write: () => [] };
   readonly #remoteAddress: string;
@@ -30,7 +31,7 @@ class FakeCall {
   }
 
   getConnectionInfo() {
-    return { remoteAddress: this.#remoteAddress };
+    return { remoteAddress: this.#remoteAddress, remotePort: this.remotePort };
   }
 
   end(): void {
@@ -53,6 +54,19 @@ describe('CallLimiter', () => {
     for (const call of [refused, calls[0]!]) call.end();
     expect(come('10.0.0.1').status).to.equal(undefined);
     expect(limiter.stats).to.include({ openCount: CALLS_PER_ADDRESS_MAX + 1, refusedCount: 1 });
+    limiter.close();
+  });
+
+  it('gives each of thousands of connections from one address its stream, and still leaves room for others', () => {
+    const limiter = limiterOf(new VirtualClock(), () => expect.fail('nobody is to blame'));
+    const come = (remotePort: number): FakeCall => begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { remotePort }));
+    const calls = Array.from({ length: CALLS_PER_CROWD_MAX + 1 }, (_, at) => come(at + 1));
+    expect(calls.findIndex(({ status }) => status !== undefined)).to.equal(CALLS_PER_CROWD_MAX);
+    expect(begun(limiter, new FakeCall('10.0.0.2')).status).to.equal(undefined);
+    for (const call of calls) call.end();
+    // Connections that have ended earn no further calls.
+    const onOne = Array.from({ length: CALLS_PER_ADDRESS_MAX + 1 }, () => come(1));
+    expect(onOne.findIndex(({ status }) => status !== undefined)).to.equal(CALLS_PER_ADDRESS_MAX);
     limiter.close();
   });
 
