@@ -13,7 +13,7 @@ const BUSY_SHARE_MAX = 0.2;
  *
  * V8 counts frame buffers as heap growth, although the next young collection frees them. With V8's default factor (1.6
  * for a small process), frames of 256 operations reach the limit ten times a second, and each time V8 marks the whole
- * heap. See docs/performance.md for measurements.
+ * heap.
  */
 export function setUpHeap(): void {
   // V8 reads the flag whenever it computes the next limit, so setting it in a running process works.
