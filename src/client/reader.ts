@@ -1,7 +1,7 @@
 import { type CancelSignal, onAbort } from '../base/cancellation.js';
 import type { Clock, Instant } from '../base/clock.js';
 import type { SeqError } from '../base/errors.js';
-import { LeaseWait } from '../model/lease.js';
+import { LeaseWait, shortestMs } from '../model/lease.js';
 import { abortedError, closedError } from './errors.js';
 import {
   type CallOptions,
@@ -202,6 +202,7 @@ export class StableTracker {
   #stable = 0n;
   /** Ascending by both `latest` and `dueMs`. */
   #waiting: Waiting[] = [];
+  #advancedAt: Instant | undefined;
 
   get stable(): bigint {
     return this.#stable;
@@ -224,6 +225,9 @@ export class StableTracker {
 
   /** Applies the waits that have ended. Returns the time until the next one ends, or `undefined` if there is none. */
   advance(now: Instant): number | undefined {
+    // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
+    if (shortestMs(this.#advancedAt ?? now, now) < 0) for (const { wait, waitMs } of this.#waiting) wait.leftMsAt(now, waitMs);
+    this.#advancedAt = now;
     for (let first = this.#waiting[0]; first !== undefined; first = this.#waiting[0]) {
       if (first.latest > this.#stable) {
         const leftMs = first.wait.leftMsAt(now, first.waitMs);

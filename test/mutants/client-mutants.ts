@@ -468,4 +468,11 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: 'if (stable === 0n)',
     test: ['client/reader.test.ts', 'advances by time while the stable number of the owner stands still'],
   }),
+  mutant('client-read-waits-restart-in-turn', {
+    rule: 'a backward step of the date delays a reader once',
+    file: 'client/reader.ts',
+    from: 'this.#advancedAt = now;',
+    to: '',
+    test: ['client/reader.test.ts', 'restarts all waits together'],
+  }),
 ];

@@ -24,6 +24,20 @@ describe('StableTracker', () => {
     expect([tracker.advance(clock.now()), tracker.stable]).to.deep.equal([undefined, 5n]);
   });
 
+  it('restarts all waits together when the date steps back, not one after another', () => {
+    const [clock, tracker] = [new VirtualClock(), new StableTracker()];
+    for (const latest of [1n, 2n, 3n]) {
+      tracker.observe({ latest, latestStableInMs: 100 }, clock.now());
+      clock.advance(10);
+    }
+    const stableAfter = (ms: number): bigint => {
+      clock.advance(ms);
+      tracker.advance({ ...clock.now(), wallMs: clock.wallMs() - 3_600_000 });
+      return tracker.stable;
+    };
+    expect([stableAfter(0), stableAfter(99), stableAfter(1)]).to.deep.equal([0n, 0n, 3n]);
+  });
+
   it('is never early, and hardly late, with more answers than it keeps', () => {
     const [clock, tracker] = [new VirtualClock(), new StableTracker()];
     const waitMs = WAITING_MAX * 4;
