@@ -47,7 +47,8 @@ describe('key slots of two real sets, through seqctl', function () {
 
   it('move with their counters, in a rebalance of many batches', async () => {
     await ok('policy set --moves 4 --yes');
-    await ok('section move 0..27 --to alloc-1 --yes');
+    expect(await refusal('section move 0..27 --to alloc-1 --yes')).to.include('uid sections end at 19');
+    for (const range of ['0..19', '20..27']) await ok(`section move ${range} --to alloc-1 --yes`);
     const explained = await ok(`route explain --key ${KEY}`);
     expect(explained).to.include({ key: KEY, alloc: 'alloc-1', section: 20 + Math.floor(Number(explained['keySlot']) / 16) });
     expect(await ok('section rebalance --yes')).to.include({ state: 'done' });
