@@ -10,7 +10,7 @@ import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { tableFromWire } from '../rpc/codec/model.js';
 import { RouteServiceService } from '../rpc/gen/seqsvr/v1/seq.js';
-import { quietGrpc } from '../rpc/server/server.js';
+import { quietGrpc } from '../rpc/transport.js';
 import { fetchStatuses, type Health, type Inspection, type NodeAnswer, type QueryOptions } from '../telemetry/cluster-health.js';
 import { budgetOf, type ConnectionArgs, type DialFiles } from './connection.js';
 import { transportOf } from './dial.js';

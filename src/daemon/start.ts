@@ -7,7 +7,7 @@ import { examineConfig, isSupervisor, type NodeConfig, configError } from '../co
 import type { ConfigProblem } from '../config/document.js';
 import { workerConfig } from '../config/workers.js';
 import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
-import { quietGrpc } from '../rpc/server/server.js';
+import { quietGrpc } from '../rpc/transport.js';
 import { type LogLevel, LogThreshold } from '../telemetry/log-level.js';
 import { createLog, RecentLog } from '../telemetry/log.js';
 import { dependencyFindings, requireDependencies } from './dependency-floors.js';

@@ -1,3 +1,4 @@
+import { logVerbosity, setLogVerbosity } from '@grpc/grpc-js';
 import { assert } from '../base/assert.js';
 import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
@@ -48,4 +49,13 @@ export function clientTransport(options: { readonly security?: DialSecurity | un
     channel: (given) => new GrpcChannel({ ...given, ...options }),
     serve: () => Promise.reject(new SeqError('CLOSED', 'a client transport cannot serve')),
   };
+}
+
+/**
+ * Stops grpc-js from logging to stderr, unless its environment variables ask for it. Only programs may call this; the
+ * client library must not, because the process belongs to its user.
+ */
+export function quietGrpc(): void {
+  const verbosity = process.env['GRPC_VERBOSITY'] ?? process.env['GRPC_NODE_VERBOSITY'];
+  if (verbosity === undefined) setLogVerbosity(logVerbosity.NONE);
 }

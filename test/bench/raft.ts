@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
-import { quietGrpc } from '../../src/rpc/server/server.js';
+import { quietGrpc } from '../../src/rpc/transport.js';
 import { findEtcd } from './etcd-program.js';
 import { startEtcd } from './etcd.js';
 import type { Measurement } from './figures.js';

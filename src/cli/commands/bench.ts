@@ -6,7 +6,7 @@ import { systemRandom } from '../../base/random.js';
 import { SeqClient, type UidLike } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import { quietGrpc } from '../../rpc/server/server.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { type BenchClient, LoadStats, type LoadOptions, NextCalls, NextManyCalls, runLoad } from '../bench/load.js';
 import { OrderChecker } from '../bench/order-checker.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';

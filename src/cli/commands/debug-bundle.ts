@@ -12,7 +12,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { quietGrpc } from '../../rpc/server/server.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { type NodeAnswer, viewOf } from '../../telemetry/cluster-health.js';
 import { adminAddressOf, type AdminRequest, readAdminPort, requestDebugPage, textOf } from '../admin-client.js';
 import type { ConnectionArgs } from '../connection.js';

@@ -6,7 +6,7 @@ import { type Counter, type CurrentSeq, SeqClient } from '../../client/client.js
 import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../rpc/limits.js';
-import { quietGrpc } from '../../rpc/server/server.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import {
   CONNECTION_OPTIONS,

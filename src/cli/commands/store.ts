@@ -3,7 +3,7 @@ import { SeqError, show } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
-import { quietGrpc } from '../../rpc/server/server.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { BUMP_MAX } from '../../store/snapshot/restart-state.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, fromEnv, parseConnection, parseFormat } from '../connection.js';

@@ -14,7 +14,7 @@ import { ExitReporter } from '../../daemon/workers.js';
 import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
-import { quietGrpc } from '../../rpc/server/server.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { StoreClient } from '../../store/client/client.js';
 import type { Inspection } from '../../telemetry/cluster-health.js';
 import { DEFAULT_PORT } from '../connection.js';

@@ -6,7 +6,7 @@ import { systemRandom } from '../../base/random.js';
 import { loadConfigStrictly, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isSameGeometry, showGeometry } from '../../model/geometry.js';
-import { quietGrpc } from '../../rpc/server/server.js';
+import { quietGrpc } from '../../rpc/transport.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
 import { BUMP_MAX, type BumpEstimate, safeBump } from '../../store/snapshot/restart-state.js';

@@ -1,6 +1,6 @@
 import type { ServerHttp2Session } from 'node:http2';
 import type { Socket } from 'node:net';
-import { logVerbosity, Server, ServerCredentials, type ServerOptions, setLogVerbosity } from '@grpc/grpc-js';
+import { Server, ServerCredentials, type ServerOptions } from '@grpc/grpc-js';
 import type { Clock } from '../../base/clock.js';
 import type { Observer } from '../../base/observer.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -255,13 +255,4 @@ function addCounts<Key extends string>(one: Readonly<Record<Key, number>>, other
   const sum: Record<Key, number> = { ...one };
   for (const key of Object.keys(sum) as Key[]) sum[key] += other[key];
   return sum;
-}
-
-/**
- * Stops grpc-js from logging to stderr, unless its environment variables ask for it. Only programs may call this; the
- * client library must not, because the process belongs to its user.
- */
-export function quietGrpc(): void {
-  const verbosity = process.env['GRPC_VERBOSITY'] ?? process.env['GRPC_NODE_VERBOSITY'];
-  if (verbosity === undefined) setLogVerbosity(logVerbosity.NONE);
 }

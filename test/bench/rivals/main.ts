@@ -2,7 +2,7 @@ import { renameSync, writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { join } from 'node:path';
 import { messageOf } from '../../../src/base/errors.js';
-import { quietGrpc } from '../../../src/rpc/server/server.js';
+import { quietGrpc } from '../../../src/rpc/transport.js';
 import { projectRoot } from '../../project-root.js';
 import { makeScratch } from '../scratch.js';
 import { installPackages } from './find-program.js';

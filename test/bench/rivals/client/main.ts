@@ -1,6 +1,6 @@
 import { unreachable } from '../../../../src/base/assert.js';
 import { show } from '../../../../src/base/errors.js';
-import { quietGrpc } from '../../../../src/rpc/server/server.js';
+import { quietGrpc } from '../../../../src/rpc/transport.js';
 import type { Target } from '../system.js';
 import { drawerOf } from '../uids.js';
 import { closedLoop } from './closed-loop.js';

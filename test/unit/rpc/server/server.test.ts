@@ -6,7 +6,8 @@ import { type Channel, GrpcChannel } from '../../../../src/rpc/client/channel.js
 import { HealthCheckResponse_ServingStatus as Serving, HealthService } from '../../../../src/rpc/gen/grpc/health/v1/health.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { Health, type HealthSource } from '../../../../src/rpc/server/health.js';
-import { GrpcServer, quietGrpc } from '../../../../src/rpc/server/server.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { quietGrpc } from '../../../../src/rpc/transport.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { type Answer, errorOf, startServer } from '../fixture.js';
