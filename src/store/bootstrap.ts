@@ -139,7 +139,7 @@ export class Bootstrapper {
     if (bootstrap.writeTimeoutMs !== undefined)
       this.#reportIgnored('writeTimeout', `${writeTimeoutMsOf(cluster)}ms`, `${bootstrap.writeTimeoutMs}ms`);
     if (keySlotsInFile !== undefined) this.#reportIgnored('keySlots', String(cluster.keySlots?.slotCount ?? 0), String(keySlotsInFile));
-    // The configured members serve only for initial discovery.
+    // The configured members serve only for discovery.
     this.#reportIgnored('members', showIds(state.members), showIds(this.#options.members));
   }
 

@@ -163,6 +163,7 @@ export class StoreNode {
     this.#driver.start();
     this.#cancelMemberCheck = every(this.#options.clock, MEMBER_CHECK_EVERY_MS, () => {
       this.#reconcileMembers();
+      this.transport.queryMembers();
       this.#sendCheckpoint();
       this.#reconcileLevel();
       this.#growth.sample(this.state.sections, this.#options.clock.nowMs());
@@ -329,6 +330,7 @@ export class StoreNode {
       identity,
       self: { name, address: advertise, peerAddress: peerAdvertise },
       peers: () => this.#peers(),
+      memberTable: () => this.state,
       isRemoved: (uuid) => this.state.removed.some(({ nodeUuid }) => nodeUuid === uuid),
       isJoining: () => isJoiningMember(identity) && this.state.cluster === undefined,
       knownLevel: this.#knownLevel,
@@ -359,12 +361,22 @@ export class StoreNode {
     const committed = this.state.members;
     // Peers reject a joining node until it is added, so it waits for them to dial it.
     const initialMembers = isJoiningMember(this.identity) ? [] : configured.map((member) => ({ ...member, nodeUuid: undefined }));
-    const all = committed.length > 0 ? committed : initialMembers;
+    const all = committed.length > 0 ? [...committed, ...this.#missedMembers()] : initialMembers;
     return all.map(({ id, name, nodeUuid, peerAddress }) => {
       const reported = this.transport.identityOf(id);
       const own = reported !== undefined && (nodeUuid === undefined || reported.nodeUuid === nodeUuid) ? reported : undefined;
       return { id, name, nodeUuid, peerAddress: own?.peerAddress ?? configured.find((member) => member.id === id)?.peerAddress ?? peerAddress };
     });
+  }
+
+  /**
+   * Stores that joined according to the config file, but not according to the applied state. An operator introduces
+   * them this way when no known peer is left to do so. A joining store draws its id with its data directory.
+   */
+  #missedMembers() {
+    const listed = new Set([...this.state.members, ...this.state.removed].map(({ id }) => id));
+    const missed = this.#options.members.filter(({ id }) => isJoiningMember({ nodeId: id }) && !listed.has(id));
+    return missed.map((member) => ({ ...member, nodeUuid: undefined }));
   }
 
   #identityOf(id: NodeId): Member | undefined {

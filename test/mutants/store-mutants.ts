@@ -88,6 +88,27 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     to: 'if (true)',
     test: ['store/peer/handshake.test.ts', 'refuses a data directory that is not the known one'],
   }),
+  mutant('member-table-ignored', {
+    rule: 'a store accepts the members in a newer table of a known peer',
+    file: 'store/peer/handshake.ts',
+    from: 'this.#learnt = table;',
+    to: ';',
+    test: ['store/peer/handshake.test.ts', 'admits a missed member, but only with its data directory and cluster'],
+  }),
+  mutant('member-table-goes-back', {
+    rule: 'only the newest table of a peer counts',
+    file: 'store/peer/handshake.ts',
+    from: 'if (isNewer(table.version, this.#learnt.version))',
+    to: 'if (true)',
+    test: ['store/peer/handshake.test.ts', 'does not bring back a member that a newer table lacks'],
+  }),
+  mutant('member-table-kept-for-ever', {
+    rule: 'a store that has caught up trusts only its own table',
+    file: 'store/peer/handshake.ts',
+    from: 'if (!isNewer(this.#learnt.version, this.#options.memberTable().version))',
+    to: 'if (false)',
+    test: ['store/peer/handshake.test.ts', 'stops counting once this node has caught up'],
+  }),
   mutant('level-older-store-is-believed', {
     rule: 'levels: a store that does not know the level is refused',
     file: 'store/peer/handshake.ts',

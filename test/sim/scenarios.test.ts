@@ -5,6 +5,7 @@ import type { Fault, FaultKind } from './fault-kinds.js';
 import { CALM } from './net.js';
 import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
 import { type SimResult, simulate } from './run.js';
+import type { StoreHost } from './store-host.js';
 
 /** The product's default timing, on a network that does nothing wrong. */
 const ORDINARY = {
@@ -53,6 +54,38 @@ describe('fixed scenarios of a simulated cluster', function () {
   it('all stores replaced: AllocSvrs learn the new addresses, and find them again after a restart', async () => {
     const { situations } = await play('replaceStores', 10_000);
     expect(situations.get('stores.foundBySavedAddress')).to.be.at.least(1);
+  });
+
+  it('a store missed the addition of the leader: it catches up', async () => {
+    const { away, reach, hasCaughtUp } = await missAddition();
+    away.start();
+    await reach('it has caught up', hasCaughtUp);
+  });
+
+  it('a store missed the addition of the only possible leader: it votes for it', async () => {
+    const { cluster, away, others, added, reach, stop, hasCaughtUp } = await missAddition();
+    for (const host of others) stop(host);
+    // This entry makes the new store's log the longest.
+    cluster.setArbiterPaused(true);
+    await reach('no leader', () => cluster.leader === undefined);
+    for (const host of [away, others[0]]) host.start();
+    await reach('it has caught up', hasCaughtUp);
+    expect(cluster.leader).to.equal(added.node);
+  });
+
+  it('a store missed an addition and has no known peer left: it waits until its config lists the new store', async () => {
+    const { cluster, away, others, added, reach, stop, hasCaughtUp } = await missAddition();
+    await cluster.world.run(1_000, () => false);
+    cluster.ask('remove', (leader) => leader.members.remove(others[0].name));
+    await reach('three voters', () => others[0].isRemoved);
+    stop(others[1]);
+    away.start();
+    await cluster.world.run(5_000, () => false);
+    expect(cluster.leader).to.equal(undefined);
+    away.kill();
+    away.members = added.node!.state.members;
+    away.start();
+    await reach('it has caught up', hasCaughtUp);
   });
 
   it('all seeds of another set dead: clients learn the new ones from the home set', async () => {
@@ -107,16 +140,7 @@ async function play(kind: FaultKind, everyMs: number, overrides: Partial<SimOpti
  * and STRICT calls and raises search for the leader too. A silent leader's machine does not even refuse connections.
  */
 async function firstRenewalsAfterMs(seed: number, { isSilent }: { readonly isSilent: boolean }): Promise<number> {
-  const bugs: unknown[] = [];
-  const ignore = (): void => undefined;
-  const listener = {
-    onBug: (_: string, error: unknown) => bugs.push(error),
-    onMissed: ignore,
-    onOperation: ignore,
-    onEvent: ignore,
-    onSituation: ignore,
-  };
-  const cluster = new SimCluster(drawOptions(seed, { ...ORDINARY, clientCount: 5, strictShare: 0.5, raiseBy: 3 }), listener);
+  const { cluster, bugs } = clusterOf(seed, { clientCount: 5, strictShare: 0.5, raiseBy: 3 });
   const { world, net, stores, allocs } = cluster;
   cluster.start();
   cluster.startClients();
@@ -133,4 +157,39 @@ async function firstRenewalsAfterMs(seed: number, { isSilent }: { readonly isSil
   await world.run(20_000, () => waiting.size === 0);
   expect(bugs).to.deep.equal([]);
   return world.nowMs - electedMs;
+}
+
+/** Adds a store, which then leads, while one founder is down. */
+async function missAddition() {
+  const { cluster, bugs } = clusterOf(1, { allocCount: 1 });
+  const reach = async (what: string, isSo: () => boolean): Promise<void> => {
+    await cluster.world.run(15_000, isSo);
+    expect(bugs).to.deep.equal([]);
+    expect(isSo(), what).to.equal(true);
+  };
+  const stop = (host: StoreHost): boolean => cluster.down(host, 600_000, () => host.kill());
+  const [away, ...others] = cluster.founders as [StoreHost, StoreHost, StoreHost];
+  cluster.start();
+  await reach('the bootstrap', () => away.node?.state.cluster !== undefined);
+  await cluster.world.run(3_000, () => false);
+  stop(away);
+  const added = cluster.addStore();
+  await reach('four voters', () => added.node?.raft.confState.voters.length === 4);
+  cluster.ask('transfer', (leader) => leader.transferLeader(added.name));
+  await reach('the new store leads', () => added.node?.isLeading === true);
+  const hasCaughtUp = (): boolean => cluster.leader !== undefined && away.node?.stateHash === cluster.leader.stateHash;
+  return { cluster, away, others, added, reach, stop, hasCaughtUp };
+}
+
+function clusterOf(seed: number, overrides: Partial<SimOptions>) {
+  const bugs: unknown[] = [];
+  const ignore = (): void => undefined;
+  const listener = {
+    onBug: (_: string, error: unknown) => bugs.push(error),
+    onMissed: ignore,
+    onOperation: ignore,
+    onEvent: ignore,
+    onSituation: ignore,
+  };
+  return { cluster: new SimCluster(drawOptions(seed, { ...ORDINARY, ...overrides }), listener), bugs };
 }

@@ -62,11 +62,12 @@ export class StoreHost {
   isFirstRun = true;
   /** Its data was hurt, or its disk lies, and it has not shown since that it is a good member. */
   isSuspect = false;
+  /** The members in its config file. */
+  members: readonly ConfiguredMember[];
   readonly #world: World;
   readonly #net: SimNet;
   readonly #listeners: Listeners;
   readonly #settings: StoreSettings;
-  readonly #members: readonly ConfiguredMember[];
   readonly #witness: Witness;
   readonly #levelNotes = levelNotesInMemory();
 
@@ -88,7 +89,7 @@ export class StoreHost {
     this.#net = options.net;
     this.#listeners = options.listeners;
     this.#settings = options.settings;
-    this.#members = options.members;
+    this.members = options.members;
     this.#witness = options.witness;
     this.disk = new SimDisk(options.world.fork());
   }
@@ -142,7 +143,7 @@ export class StoreHost {
     const nodeId = this.joins ? drawJoiningId(random) : this.nodeId;
     const dataDir = this.disk.dataDir({ clusterId: this.#settings.clusterId, nodeId, nodeUuid: random.id128() });
     const { identity } = dataDir;
-    const begin = this.joins ? ({ type: 'joining' } as const) : ({ type: 'founding', voters: this.#members.map(({ id }) => id) } as const);
+    const begin = this.joins ? ({ type: 'joining' } as const) : ({ type: 'founding', voters: this.members.map(({ id }) => id) } as const);
     const onFatal = (error: unknown): void => this.#ended(process, error);
     const opened = await DiskStorage.open(dataDir, begin, onFatal, this.disk.mountedBy(process));
     if (!process.isAlive) return;
@@ -154,7 +155,7 @@ export class StoreHost {
         peerListen: this.peerAddress,
         advertise: this.address,
         peerAdvertise: this.peerAddress,
-        members: this.#members,
+        members: this.members,
         bootstrap: { geometry, lease, raiseBy, ...optional('keySlots', keySlots), ...optional('writeTimeoutMs', writeTimeoutMs) },
         heartbeatMs,
         electionMinMs,

@@ -1,5 +1,6 @@
 import { SeqError } from '../../base/errors.js';
 import { isDialable } from '../../model/address.js';
+import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import type { NodeId } from '../../raft/types.js';
 import type { PeerInfo } from '../../rpc/auth/authenticator.js';
 import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
@@ -10,7 +11,7 @@ import type { Identity } from '../storage/data-dir.js';
 /** The newest and the oldest version of the peer protocol that this program supports. */
 const WIRE_VERSION = 2;
 const OLDEST_WIRE_VERSION = 2;
-/** Maximum unconfigured peers that a joining node accepts. This is more than a Raft group can use. */
+/** Maximum peers that a node accepts beyond its own member table. This is more than a Raft group can use. */
 const UNKNOWN_PEERS_MAX = 64;
 /** Maximum characters of a name or an address in a hello. */
 const TEXT_MAX = 256;
@@ -27,12 +28,20 @@ export interface PeerMember {
   readonly nodeUuid: string | undefined;
 }
 
+/** The committed members at one routing version. */
+export interface MemberTable {
+  readonly version: Version;
+  readonly members: readonly (PeerMember & { readonly name: string; readonly nodeUuid: string })[];
+}
+
 export interface HandshakeOptions {
   readonly identity: Identity;
   /** This node's configured name and advertised addresses. */
   readonly self: { readonly name: string; readonly address: string; readonly peerAddress: string };
   /** The current members, possibly including this node. */
   readonly peers: () => readonly PeerMember[];
+  /** The member table as applied here. */
+  readonly memberTable: () => MemberTable;
   /** Whether the committed state lists this data directory as removed. */
   readonly isRemoved: (nodeUuid: string) => boolean;
   /** The highest cluster level that this program supports. */
@@ -50,6 +59,8 @@ export interface HandshakeOptions {
 export type PeerIdentity = Pick<Hello, 'nodeUuid' | 'name' | 'peerAddress' | 'address'> & {
   /** The highest cluster level that the peer supports. It is 0 for release 0.1.0. */
   readonly knownLevel: number;
+  /** Whether the peer replies to a query for its member table. */
+  readonly sharesMembers: boolean;
 };
 
 export type PeerDecision =
@@ -63,6 +74,8 @@ export class Handshake {
   readonly #options: HandshakeOptions;
   /** Accepted peers by node id. The member table may not list their directories and addresses yet. */
   readonly #identities = new Map<NodeId, PeerIdentity>();
+  /** The newest table that a peer has sent. It counts only while it is newer than this node's own. */
+  #learnt: MemberTable = { version: NO_VERSION, members: [] };
 
   constructor(options: HandshakeOptions) {
     this.#options = options;
@@ -73,7 +86,18 @@ export class Handshake {
     const { identity, self, knownLevel } = this.#options;
     const { clusterId, nodeId, nodeUuid } = identity;
     const versions = { wireVersion: WIRE_VERSION, oldestWireVersion: OLDEST_WIRE_VERSION };
-    return { clusterId, nodeId, nodeUuid, toNodeId: to, toNodeUuid: this.uuidOf(to) ?? '', ...versions, lane: streamType, ...self, knownLevel };
+    return {
+      clusterId,
+      nodeId,
+      nodeUuid,
+      toNodeId: to,
+      toNodeUuid: this.uuidOf(to) ?? '',
+      ...versions,
+      lane: streamType,
+      ...self,
+      knownLevel,
+      sharesMembers: true,
+    };
   }
 
   /** Builds the notice for a removed node. */
@@ -110,8 +134,19 @@ export class Handshake {
   }
 
   /** Records an accepted peer, which binds its node id to its data directory. */
-  accept({ nodeId, nodeUuid, name, peerAddress, address, knownLevel = 0 }: Hello): void {
-    this.#identities.set(nodeId, { nodeUuid, name, peerAddress, address, knownLevel });
+  accept({ nodeId, nodeUuid, name, peerAddress, address, knownLevel = 0, sharesMembers = false }: Hello): void {
+    this.#identities.set(nodeId, { nodeUuid, name, peerAddress, address, knownLevel, sharesMembers });
+  }
+
+  /**
+   * Records the table of an ACCEPTED peer, so that this node can follow or elect a member whose addition it missed. An
+   * unknown peer's own claim is never enough, because a removed store keeps its certificate. Quorums still follow
+   * Raft's configuration alone. Throws PROTOCOL for an invalid table.
+   */
+  learn(table: MemberTable): void {
+    if (table.members.length > UNKNOWN_PEERS_MAX || !table.members.every(isWellFormedMember))
+      throw new SeqError('PROTOCOL', `a member table must have at most ${UNKNOWN_PEERS_MAX} members, all with valid fields`);
+    if (isNewer(table.version, this.#learnt.version)) this.#learnt = table;
   }
 
   identityOf(id: NodeId): PeerIdentity | undefined {
@@ -137,8 +172,8 @@ export class Handshake {
 
   /** The peers to dial. A joining node dials back at the address in each hello, whatever its config file lists. */
   targets(): ReadonlyMap<NodeId, PeerMember> {
-    const { identity, peers, isJoining } = this.#options;
-    const targets = new Map(peers().map((peer) => [peer.id, peer]));
+    const { identity, isJoining } = this.#options;
+    const targets = new Map(this.#members().map((peer) => [peer.id, peer]));
     if (isJoining()) {
       for (const [id, peer] of this.#identities)
         if (isDialable(peer.peerAddress)) targets.set(id, { id, name: peer.name, nodeUuid: peer.nodeUuid, peerAddress: peer.peerAddress });
@@ -188,7 +223,14 @@ export class Handshake {
   }
 
   #find(id: NodeId): PeerMember | undefined {
-    return this.#options.peers().find((peer) => peer.id === id);
+    return this.#members().find((peer) => peer.id === id);
+  }
+
+  /** The members that this node knows, and those that only a peer's newer table lists. */
+  #members(): readonly PeerMember[] {
+    const known = this.#options.peers();
+    if (!isNewer(this.#learnt.version, this.#options.memberTable().version)) return known;
+    return [...known, ...this.#learnt.members.filter(({ id }) => !known.some((peer) => peer.id === id))];
   }
 }
 
@@ -205,6 +247,10 @@ function isWellFormed(hello: Hello): boolean {
     (streamType === Lane.LANE_CONTROL || streamType === Lane.LANE_APPEND || streamType === Lane.LANE_SNAPSHOT) &&
     texts.every((text) => text.length <= TEXT_MAX)
   );
+}
+
+function isWellFormedMember({ id, name, nodeUuid, peerAddress }: MemberTable['members'][number]): boolean {
+  return id !== 0 && ID128.test(nodeUuid) && name.length <= TEXT_MAX && peerAddress.length <= TEXT_MAX && isDialable(peerAddress);
 }
 
 function denied(reason: RefusalReason, why: string): PeerDecision {

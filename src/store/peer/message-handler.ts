@@ -3,7 +3,7 @@ import { SeqError } from '../../base/errors.js';
 import type { Observer } from '../../base/observer.js';
 import type { Message } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
-import { numberFromWire } from '../../rpc/codec/model.js';
+import { callerVersionFromWire, numberFromWire } from '../../rpc/codec/model.js';
 import { deliverResponse, offerFromWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
 import { type DeliverFrame, type FramedMessage, decodeDeliverFrame, raftFromWire } from '../../rpc/codec/raft.js';
 import {
@@ -16,6 +16,7 @@ import {
 } from '../../rpc/gen/seqsvr/v1/raft.js';
 import { HOLD_REASON_MAX, type LevelNotes } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
+import type { MemberTable } from './handshake.js';
 import { FRAME_BYTES_MAX, type HandshakeReply } from './outbound.js';
 import type { Progress, SnapshotReceiver } from './snapshot-receiver.js';
 import type { PeerStats } from './stats.js';
@@ -55,6 +56,9 @@ export interface MessageHandlerOptions {
   readonly receive: (message: Message) => void;
   readonly onCheckpoint: (from: NodeId, checkpoint: Checkpoint) => void;
   readonly onLevelNotes: (from: NodeId, notes: LevelNotes) => void;
+  readonly onMemberQuery: (from: NodeId) => void;
+  /** Throws a SeqError for an invalid table. */
+  readonly onMemberTable: (table: MemberTable) => void;
   readonly receiver: SnapshotReceiver;
   readonly stats: PeerStats;
   readonly observe: Observer<StoreEvent>;
@@ -112,6 +116,11 @@ export class MessageHandler {
         return this.#dropIfInvalid(from, () => this.#options.onCheckpoint(from, checkpointFromWire(body.value)));
       case 'levelNote':
         return this.#dropIfInvalid(from, () => this.#options.onLevelNotes(from, levelNotesFromWire(body.value)));
+      case 'memberQuery':
+        this.#options.onMemberQuery(from);
+        return undefined;
+      case 'memberTable':
+        return this.#dropIfInvalid(from, () => this.#options.onMemberTable({ ...body.value, version: callerVersionFromWire(body.value.version) }));
       default:
         return unreachable(body);
     }

@@ -5,12 +5,13 @@ import type { UnderWay } from '../../base/under-way.js';
 import type { RaftTransport } from '../../raft/driver/ports.js';
 import type { Message } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
+import { versionToWire } from '../../rpc/codec/model.js';
 import { type Hello, Lane, type Removed } from '../../rpc/gen/seqsvr/v1/raft.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import type { Transport } from '../../rpc/transport.js';
 import type { LevelNotes } from '../cluster-level.js';
 import type { StoreEvent } from '../events.js';
-import { Handshake, type HandshakeOptions, type PeerIdentity, type PeerMember } from './handshake.js';
+import { Handshake, type HandshakeOptions, type MemberTable, type PeerIdentity, type PeerMember } from './handshake.js';
 import { InboundStreams } from './inbound.js';
 import { type Checkpoint, levelNotesToWire, MessageHandler } from './message-handler.js';
 import { OutboundStream } from './outbound.js';
@@ -62,6 +63,8 @@ export class PeerTransport implements RaftTransport {
   readonly #inbound: InboundStreams;
   readonly #peers = new Map<NodeId, Peer>();
   #state: 'idle' | 'running' | 'removed' | 'closed' = 'idle';
+  /** How many unknown peers had been rejected at the last query for members. */
+  #unknownCountAtQuery = 0;
 
   constructor(options: PeerTransportOptions) {
     this.#options = options;
@@ -71,7 +74,14 @@ export class PeerTransport implements RaftTransport {
     this.#stats = stats;
     this.#handshake = new Handshake(options);
     this.#receiver = new SnapshotReceiver({ nodeId, receive: options.receive, observe, clock });
-    const messageHandler = new MessageHandler({ ...options, nodeId, receiver: this.#receiver, stats });
+    const messageHandler = new MessageHandler({
+      ...options,
+      nodeId,
+      receiver: this.#receiver,
+      stats,
+      onMemberQuery: (from) => this.#onMemberQuery(from),
+      onMemberTable: (table) => this.#onMemberTable(table),
+    });
     this.#inbound = new InboundStreams({ handshake: this.#handshake, messageHandler, stats, clock, onAccepted: () => this.#onAccepted() });
   }
 
@@ -108,6 +118,18 @@ export class PeerTransport implements RaftTransport {
   sendLevelNotes(notes: LevelNotes): void {
     const value = levelNotesToWire(notes);
     for (const [id, { streams }] of this.#peers) if (this.#knowsLevels(id)) streams.control.sendFrame({ $case: 'levelNote', value });
+  }
+
+  /**
+   * Asks the peers for their member tables if an unknown peer was rejected since the last call. A rejected member keeps
+   * dialing, so a lost query or reply is repeated.
+   */
+  queryMembers(): void {
+    const unknownCount = this.counts.refused.unknownMember;
+    if (unknownCount === this.#unknownCountAtQuery) return;
+    this.#unknownCountAtQuery = unknownCount;
+    for (const [id, { streams }] of this.#peers)
+      if (this.identityOf(id)?.sharesMembers === true) streams.control.sendFrame({ $case: 'memberQuery', value: {} });
   }
 
   /** Whether the control stream to the peer is up. */
@@ -151,6 +173,16 @@ export class PeerTransport implements RaftTransport {
 
   #knowsLevels(id: NodeId): boolean {
     return (this.identityOf(id)?.knownLevel ?? 0) > 0;
+  }
+
+  #onMemberQuery(from: NodeId): void {
+    const { version, members } = this.#options.memberTable();
+    this.#peers.get(from)?.streams.control.sendFrame({ $case: 'memberTable', value: { version: versionToWire(version), members: [...members] } });
+  }
+
+  #onMemberTable(table: MemberTable): void {
+    this.#handshake.learn(table);
+    this.refresh();
   }
 
   #onAccepted(): void {

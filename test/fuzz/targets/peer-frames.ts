@@ -61,6 +61,7 @@ class Stage {
       peers: () => [{ id: 1, peerAddress: 'h:1', nodeUuid: uuidOf(1) }],
       isRemoved: (nodeUuid) => nodeUuid === uuidOf(3),
       isJoining: () => false,
+      memberTable: () => ({ version: { generation: 1, value: 1 }, members: [] }),
       receive: (message) => this.#received.push(message),
       onHello: () => undefined,
       onCheckpoint: () => undefined,

@@ -73,6 +73,7 @@ describe('bytes from peers that are not as they were sent', function () {
       peers: () => [{ id: 1, peerAddress: 'h:1', nodeUuid: uuidOf(1) }],
       isRemoved: () => false,
       isJoining: () => false,
+      memberTable: () => ({ version: { generation: 1, value: 1 }, members: [] }),
       receive: (message) => received.push(message),
       onHello: () => undefined,
       onCheckpoint: (from, checkpoint) => checkpoints.push([from, checkpoint]),

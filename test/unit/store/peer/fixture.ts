@@ -87,6 +87,8 @@ export class Peer {
   readonly removedBy: number[] = [];
   readonly removed = new Set<string>();
   helloCount = 0;
+  /** How often the member table was read to reply to a query. */
+  queryCount = 0;
   isJoining = false;
   members: PeerMember[];
   readonly id: number;
@@ -97,11 +99,19 @@ export class Peer {
   constructor(id: number, memberIds: readonly number[] = [1, 2, 3], { uuid = uuidOf(id), peerAddress = '127.0.0.1:1', knownLevel = 1 } = {}) {
     this.id = id;
     this.members = memberIds.map((other) => ({ id: other, peerAddress: '127.0.0.1:1', nodeUuid: undefined }));
+    const countQuery = (): void => void (this.queryCount += 1);
     this.transport = new PeerTransport({
       identity: { clusterId: CLUSTER_ID, nodeId: id, nodeUuid: uuid },
       self: { name: nameOf(id), address: '127.0.0.1:1', peerAddress },
       peers: () => this.members,
       isRemoved: (removedUuid) => this.removed.has(removedUuid),
+      memberTable: () => ({
+        version: { generation: 1, value: 1 },
+        get members() {
+          countQuery();
+          return [];
+        },
+      }),
       isJoining: () => this.isJoining,
       receive: (message) => this.received.push(message),
       onHello: () => void (this.helloCount += 1),

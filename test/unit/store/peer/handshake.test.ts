@@ -54,12 +54,53 @@ describe('Handshake', () => {
   });
 });
 
-function memberWith(nodeUuid: string | undefined, level = 0): Handshake {
+describe("a peer's member table", () => {
+  const added = { id: 4, name: 's4', nodeUuid: '4'.repeat(32), peerAddress: 's4:7200' };
+  const itsHello = { nodeId: 4, name: 's4', nodeUuid: added.nodeUuid, toNodeUuid: OWN_UUID };
+  const tableAt = (value: number, members = [added]) => ({ version: { generation: 1, value }, members });
+
+  it('admits a missed member, but only with its data directory and cluster', () => {
+    const handshake = memberWith(UUID_OF_2);
+    expect(judged(handshake, itsHello)).to.equal('unknownMember');
+    handshake.learn(tableAt(6));
+    const changes = [{}, { nodeUuid: '5'.repeat(32) }, { clusterId: '5'.repeat(32) }, { nodeId: 5 }];
+    expect(changes.map((change) => judged(handshake, { ...itsHello, ...change }))).to.deep.equal([
+      'accepted',
+      'wrongUuid',
+      'otherCluster',
+      'unknownMember',
+    ]);
+    expect([...handshake.targets().keys()]).to.deep.equal([2, 4]);
+  });
+
+  it('stops counting once this node has caught up', () => {
+    const version = { generation: 1, value: 5 };
+    const handshake = memberWith(UUID_OF_2, 0, version);
+    handshake.learn(tableAt(6));
+    version.value = 6;
+    expect(judged(handshake, itsHello)).to.equal('unknownMember');
+  });
+
+  it('does not bring back a member that a newer table lacks', () => {
+    const handshake = memberWith(UUID_OF_2);
+    for (const table of [tableAt(6), tableAt(7, []), tableAt(6)]) handshake.learn(table);
+    expect(judged(handshake, itsHello)).to.equal('unknownMember');
+  });
+
+  it('is rejected if it is too long or has an invalid member', () => {
+    const invalid = [{ id: 0 }, { nodeUuid: '' }, { peerAddress: '' }, { name: 'n'.repeat(257) }].map((change) => [{ ...added, ...change }]);
+    for (const members of [...invalid, Array.from({ length: 65 }, () => added)])
+      expect(() => memberWith(UUID_OF_2).learn(tableAt(6, members))).to.throw('a member table must have');
+  });
+});
+
+function memberWith(nodeUuid: string | undefined, level = 0, version = { generation: 1, value: 5 }): Handshake {
   const peers: readonly PeerMember[] = [{ id: 2, name: 's2', peerAddress: 's2:7200', nodeUuid }];
   return new Handshake({
     identity: { clusterId: CLUSTER_ID, nodeId: 1, nodeUuid: OWN_UUID },
     self: { name: 's1', address: 's1:7100', peerAddress: 's1:7200' },
     peers: () => peers,
+    memberTable: () => ({ version, members: [] }),
     isRemoved: () => false,
     isJoining: () => false,
     knownLevel: 1,

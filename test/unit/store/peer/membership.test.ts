@@ -104,6 +104,29 @@ describe('peers that come and go', function () {
     expect(three.received).to.deep.equal([]);
   });
 
+  it('asks for members only after rejecting an unknown peer, and never asks release 0.1.0', async () => {
+    const [one, two] = await fixture.pair();
+    const queriesAfterNextCall = async (): Promise<number> => {
+      const { length } = one.received;
+      two.transport.queryMembers();
+      two.transport.send(heartbeat(2, 1));
+      await until(() => one.received.length > length);
+      return one.queryCount;
+    };
+    const greet = async (nodeId: number, outcome: 'data' | 'error'): Promise<void> => {
+      const stream = fixture.rawStreamTo(one.members[1]!.peerAddress, 'installSnapshot');
+      stream.write(helloFrame({ nodeId, lane: Lane.LANE_SNAPSHOT }));
+      await once(stream, outcome);
+    };
+    expect(await queriesAfterNextCall()).to.equal(0);
+    await greet(9, 'error');
+    expect([await queriesAfterNextCall(), await queriesAfterNextCall()]).to.deep.equal([1, 1]);
+    // A handwritten hello has only the fields of release 0.1.0.
+    await greet(1, 'data');
+    await greet(9, 'error');
+    expect(await queriesAfterNextCall()).to.equal(1);
+  });
+
   describe('a node that joins', () => {
     const JOINER = 70_007;
     const uuid = 'f'.repeat(32);

@@ -39,7 +39,7 @@ describe('peer transport', function () {
       const [answer] = (await once(stream, 'data')) as [Buffer];
       expect(deliverResponse.verifyAndDecode(answer).answer).to.deep.equal({
         $case: 'hello',
-        value: helloOf({ nodeId: 2, nodeUuid: uuidOf(2), toNodeId: 1, toNodeUuid: uuidOf(1), name: nameOf(2), knownLevel: 1 }),
+        value: helloOf({ nodeId: 2, nodeUuid: uuidOf(2), toNodeId: 1, toNodeUuid: uuidOf(1), name: nameOf(2), knownLevel: 1, sharesMembers: true }),
       });
       stream.write(messagesFrame(heartbeat(1, 2)));
       await until(() => two.received.length === 1);

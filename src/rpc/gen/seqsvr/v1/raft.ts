@@ -17,6 +17,7 @@ import {
   type Metadata,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
+import { Version } from "./common.js";
 
 export const Lane = {
   LANE_UNSPECIFIED: 0,
@@ -69,6 +70,12 @@ export interface DeliverRequest {
     | //
     /** Sent once per second on the control stream, if the receiver supports cluster levels. */
     { $case: "levelNote"; value: LevelNote }
+    | //
+    /** Sent on the control stream after the sender has rejected an unknown peer, if the receiver shares its members. */
+    { $case: "memberQuery"; value: MemberQuery }
+    | //
+    /** The reply to a MemberQuery. */
+    { $case: "memberTable"; value: MemberTable }
     | undefined;
   /** The checksum described at the top of this file. It must be the last field on the wire. */
   crc32: number;
@@ -147,7 +154,11 @@ export interface Hello {
   /** The sender's name in its configuration. */
   name: string;
   /** The highest cluster level that the sender supports. Absent in release 0.1.0. */
-  knownLevel?: number | undefined;
+  knownLevel?:
+    | number
+    | undefined;
+  /** Whether the sender replies to a MemberQuery. Absent in release 0.1.0. */
+  sharesMembers?: boolean | undefined;
 }
 
 /** Notifies the receiver that it was removed from the cluster. It stops, and its data directory can never rejoin. */
@@ -168,6 +179,32 @@ export interface Checkpoint {
   appliedIndex: bigint;
   /** The hex digest of the state after that entry. */
   stateHash: string;
+}
+
+/** Asks for the receiver's MemberTable, because the sender may have missed a membership change. */
+export interface MemberQuery {
+}
+
+/** The committed members, as the sender has applied them. A receiver with an older table accepts them as peers. */
+export interface MemberTable {
+  /** The sender's routing version, which increases with every membership change. */
+  version?:
+    | Version
+    | undefined;
+  /** All voters and learners. */
+  members: MemberTable_Row[];
+}
+
+/** One member. */
+export interface MemberTable_Row {
+  /** Its Raft id. Never 0. */
+  id: number;
+  /** The name that its certificate must have. */
+  name: string;
+  /** Its data directory, 32 hex digits. */
+  nodeUuid: string;
+  /** host:port of its peer listener. */
+  peerAddress: string;
 }
 
 /** State about the cluster level. StoreSvrs keep it outside the log, so that older releases can run beside them. */
@@ -420,6 +457,12 @@ export const DeliverRequest: MessageFns<DeliverRequest> = {
       case "levelNote":
         LevelNote.encode(message.frame.value, writer.uint32(34).fork()).join();
         break;
+      case "memberQuery":
+        MemberQuery.encode(message.frame.value, writer.uint32(42).fork()).join();
+        break;
+      case "memberTable":
+        MemberTable.encode(message.frame.value, writer.uint32(50).fork()).join();
+        break;
     }
     if (message.crc32 !== 0) {
       writer.uint32(125).fixed32(message.crc32);
@@ -470,6 +513,22 @@ export const DeliverRequest: MessageFns<DeliverRequest> = {
             }
 
             message.frame = { $case: "levelNote", value: LevelNote.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.frame = { $case: "memberQuery", value: MemberQuery.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.frame = { $case: "memberTable", value: MemberTable.decode(reader, reader.uint32()) };
             continue;
           }
           case 15: {
@@ -739,6 +798,7 @@ function createBaseHello(): Hello {
     address: "",
     name: "",
     knownLevel: undefined,
+    sharesMembers: undefined,
   };
 }
 
@@ -779,6 +839,9 @@ export const Hello: MessageFns<Hello> = {
     }
     if (message.knownLevel !== undefined) {
       writer.uint32(96).uint32(message.knownLevel);
+    }
+    if (message.sharesMembers !== undefined) {
+      writer.uint32(104).bool(message.sharesMembers);
     }
     return writer;
   },
@@ -890,6 +953,14 @@ export const Hello: MessageFns<Hello> = {
             }
 
             message.knownLevel = reader.uint32();
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.sharesMembers = reader.bool();
             continue;
           }
         }
@@ -1029,6 +1100,177 @@ export const Checkpoint: MessageFns<Checkpoint> = {
             }
 
             message.stateHash = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMemberQuery(): MemberQuery {
+  return {};
+}
+
+export const MemberQuery: MessageFns<MemberQuery> = {
+  encode(_: MemberQuery, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberQuery {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberQuery();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMemberTable(): MemberTable {
+  return { version: undefined, members: [] };
+}
+
+export const MemberTable: MessageFns<MemberTable> = {
+  encode(message: MemberTable, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.version !== undefined) {
+      Version.encode(message.version, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.members) {
+      MemberTable_Row.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberTable {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberTable();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.version = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.members.push(MemberTable_Row.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMemberTable_Row(): MemberTable_Row {
+  return { id: 0, name: "", nodeUuid: "", peerAddress: "" };
+}
+
+export const MemberTable_Row: MessageFns<MemberTable_Row> = {
+  encode(message: MemberTable_Row, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0) {
+      writer.uint32(8).uint32(message.id);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.nodeUuid !== "") {
+      writer.uint32(26).string(message.nodeUuid);
+    }
+    if (message.peerAddress !== "") {
+      writer.uint32(34).string(message.peerAddress);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberTable_Row {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMemberTable_Row();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.nodeUuid = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.peerAddress = reader.string();
             continue;
           }
         }
