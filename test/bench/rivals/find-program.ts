@@ -8,7 +8,15 @@ const INSTALL_LIMIT_MS = 300_000;
 const POSTGRES_FOLDER = '/usr/lib/postgresql';
 
 /** What a rival needs on this machine, and Debian's package for it. */
-export const PACKAGES = { redis: 'redis-server', 'redis-benchmark': 'redis-tools', etcd: 'etcd-server', postgres: 'postgresql' } as const;
+export const PACKAGES = {
+  redis: 'redis-server',
+  'redis-benchmark': 'redis-tools',
+  etcd: 'etcd-server',
+  postgres: 'postgresql',
+  gcc: 'gcc',
+  libc: 'libc6-dev',
+  perf: 'linux-perf',
+} as const;
 
 /** The path of a program, or undefined when it is not installed. */
 export function findProgram(name: string): string | undefined {

@@ -17,6 +17,8 @@ const KEYS: Row = { work: 'keys', system: 'ours' };
 const WRITE: Row = { work: 'write', system: 'ours' };
 const FRAMES: Row = { work: 'frames', system: 'ours' };
 const REDIS_C: Row = { work: 'frames', system: 'redis-benchmark everysec' };
+const TCP_ECHO: Row = { work: 'frames', system: 'C echo, 256 a frame' };
+const TCP_ECHO_AS_SENT: Row = { work: 'frames', system: 'C echo, frames as sent' };
 const UNARY: Row = { work: 'unary', system: 'ours' };
 const ECHO: Row = { work: 'unary', system: 'grpc-js echo' };
 const ETCD: Row = { work: 'commit', system: 'etcd' };
@@ -56,19 +58,21 @@ export function verdictsOf(results: Results): readonly Verdict[] {
     isReached: ratio === undefined ? undefined : ratio.median <= bound,
   });
   return [
-    atLeast(1, "next(): operations/s over ioredis'", 8, ratioOf(measurements, 'opsPerSecond', OURS, IOREDIS)),
+    atLeast(1, "next(): operations/s over ioredis'", 12, ratioOf(measurements, 'opsPerSecond', OURS, IOREDIS)),
     atMost(1, "next(): p99 over ioredis'", 1, ratioOf(measurements, 'p99Ms', OURS, IOREDIS)),
-    atMost(2, "next(): server CPU over redis-server's", 1 / 4, ratioOf(measurements, 'serverCpuUs', OURS, IOREDIS)),
+    atMost(2, "next(): server CPU over redis-server's", 0.18, ratioOf(measurements, 'serverCpuUs', OURS, IOREDIS)),
     atLeast(3, "frames of 256: operations/s over redis' C client", 8, ratioOf(measurements, 'opsPerSecond', FRAMES, REDIS_C)),
-    atMost(3, "frames of 256: server CPU over redis-server's", 1 / 8, ratioOf(measurements, 'serverCpuUs', FRAMES, REDIS_C)),
-    atMost(4, "unary Next: server CPU over a bare echo's", 1.1, ratioOf(measurements, 'serverCpuUs', UNARY, ECHO)),
+    atMost(3, "frames of 256: server CPU over redis-server's", 0.08, ratioOf(measurements, 'serverCpuUs', FRAMES, REDIS_C)),
+    atMost(3, "frames of 256: server CPU over a C echo's, 256 a frame", 2, ratioOf(measurements, 'serverCpuUs', FRAMES, TCP_ECHO)),
+    atMost(3, "frames of 256: server CPU over a C echo's, frames as sent", 2, ratioOf(measurements, 'serverCpuUs', FRAMES, TCP_ECHO_AS_SENT)),
+    atMost(4, "unary Next: server CPU over a bare echo's", 0.8, ratioOf(measurements, 'serverCpuUs', UNARY, ECHO)),
     atLeast(5, "next(): operations/s over etcd's compare-and-set", 500, ratioOf(measurements, 'opsPerSecond', OURS, ETCD)),
     atLeast(5, "next(): operations/s over PostgreSQL's UPDATE", 50, ratioOf(measurements, 'opsPerSecond', OURS, POSTGRES)),
     ...RATES.flatMap((rate) => openVerdicts(results, rate)),
     memoryVerdict(results),
     ...takeoverVerdicts(results),
-    scaleVerdict(results, 'uids'),
-    scaleVerdict(results, 'sections'),
+    uidsVerdict(results),
+    atLeast(8, '10,000 sections over one: operations/s', 0.95, sectionsRatio(results)),
     entriesVerdict(results),
     waitsVerdict(results),
     atLeast(10, 'key().next(): operations/s over next(uid)', 0.7, ratioOf(measurements, 'opsPerSecond', KEYS, OURS)),
@@ -143,18 +147,23 @@ function takeoverVerdicts({ takeover }: Results): Verdict[] {
 }
 
 /** By the median of each size: the fastest over the slowest. */
-function scaleVerdict({ scalings }: Results, dimension: 'uids' | 'sections'): Verdict {
-  const own = scalings.filter((one) => one.dimension === dimension);
+function uidsVerdict({ scalings }: Results): Verdict {
+  const own = scalings.filter((one) => one.dimension === 'uids');
   const sizes = [...new Set(own.map(({ size }) => size))];
   const medians = sizes.flatMap((size) => spreadOf(own.filter((one) => one.size === size).map(({ opsPerSecond }) => opsPerSecond))?.median ?? []);
   const ratio = Math.max(...medians) / Math.min(...medians);
   return {
     goal: 8,
-    words: `operations/s for ${sizes.map((size) => showNumber(size, 0)).join(', ')} ${dimension}: most over least`,
+    words: `operations/s for ${sizes.map((size) => showNumber(size, 0)).join(', ')} uids: most over least`,
     target: `<= ${showNumber(SCALE_SPREAD_MAX, 2)} x`,
     figure: medians.length < 2 ? '' : `${showNumber(ratio, 2)} x`,
     isReached: medians.length < 2 ? undefined : ratio <= SCALE_SPREAD_MAX,
   };
+}
+
+function sectionsRatio({ scalings }: Results): Spread | undefined {
+  const of = (size: number) => scalings.filter((one) => one.dimension === 'sections' && one.size === size);
+  return spreadOf(of(10_000).flatMap((many) => of(1).flatMap((one) => (one.round === many.round ? [many.opsPerSecond / one.opsPerSecond] : []))));
 }
 
 function entriesVerdict({ scalings }: Results): Verdict {

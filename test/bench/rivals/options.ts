@@ -33,7 +33,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
   --seconds S        how long each measurement takes; ${FULL.seconds} unless given
   --only NAME[,...]  some parts: ${PARTS.join(', ')}
   --json FILE        writes the raw numbers there
-  --profile          profiles the AllocSvr and the client, and prints where their time went
+  --profile          profiles the AllocSvr and the client, and prints where their time went: by group (needs perf) and by function
   --install          installs Debian's packages of the rivals first, as root
   --help             this page
 The exit code is 0 when everything asked for was measured, whether or not each goal was reached; 1 when something could not be; 2 for a bad option.`;

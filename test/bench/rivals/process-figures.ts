@@ -32,6 +32,11 @@ export function residentBytesOf(pids: readonly number[], { isShared }: { readonl
   );
 }
 
+/** Returns the bytes that a process has read plus those it has written, sockets included. */
+export function transferredBytesOf(pid: number): number {
+  return [...readFileSync(`/proc/${pid}/io`, 'latin1').matchAll(/^[rw]char: (\d+)/gm)].reduce((sum, [, bytes]) => sum + Number(bytes), 0);
+}
+
 /** schedstat is exact to the last tick of each thread; utime and stime, where there is none, to 10 ms. */
 function cpuMicrosOfOne(pid: number): number {
   let nanos = 0;

@@ -5,11 +5,15 @@ import { aligned, showFixed } from './show.js';
 const FRAMES_SHOWN = 25;
 /** Waiting, and what the profiler itself takes to begin. */
 const NOT_WORK: ReadonlySet<string> = new Set(['(idle)', 'dispatch']);
+/** These flags let perf name JavaScript functions. */
+const PERF_FLAGS = process.platform === 'linux' ? '--perf-basic-prof --interpreted-frames-native-stack' : '';
 const PROFILER = new URL('./profiler.js', import.meta.url).href;
 
 /** What a process needs in its environment to leave a profile in a folder; `profileDir` undefined: nothing. */
 export function profiledEnv(name: string, profileDir: string | undefined): Readonly<Record<string, string>> {
-  return profileDir === undefined ? {} : { NODE_OPTIONS: `--import=${PROFILER}`, SEQSVR_BENCH_PROFILE: join(profileDir, `${name}.cpuprofile`) };
+  return profileDir === undefined
+    ? {}
+    : { NODE_OPTIONS: `--import=${PROFILER} ${PERF_FLAGS}`, SEQSVR_BENCH_PROFILE: join(profileDir, `${name}.cpuprofile`) };
 }
 
 /** Begins the profile of a process, or ends it. */

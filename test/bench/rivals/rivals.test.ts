@@ -5,12 +5,13 @@ import { openLoop } from './client/open-loop.js';
 import type { Measurement } from './figures.js';
 import { verdictsOf } from './goals.js';
 import { PARTS, parseOptions } from './options.js';
+import { parseSamples } from './profile-groups.js';
 import { topFramesOf } from './profile.js';
 import { report } from './report.js';
 import { type OpenLoop, ratioOf, type Results } from './results.js';
 import { aligned, showSpread } from './show.js';
 import { parseBenchmark } from './systems/redis-benchmark.js';
-import { countOf, uidAt } from './uids.js';
+import { countOf, drawerOf, uidAt } from './uids.js';
 
 describe('bench', () => {
   const driverOf = (call: Driver['call']): Driver => ({ opsPerCall: 2, call, close: () => undefined });
@@ -44,22 +45,22 @@ describe('bench', () => {
   });
 
   it('judges every goal of the project, its bound included, and says what was not measured', () => {
-    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(20).fill(undefined));
+    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(22).fill(undefined));
     const next = (ops: number, p99Ms: number, serverCpuUs: number): Partial<Results> => ({
       measurements: [
         one('next', 'ours', 0, { opsPerSecond: ops, p99Ms, serverCpuUs }),
         one('next', 'ioredis everysec', 0, { opsPerSecond: 100, p99Ms: 2, serverCpuUs: 4 }),
       ],
     });
-    expect([reached(next(800, 2, 1), 1), reached(next(799, 2.1, 1), 1)]).to.deep.equal([
+    expect([reached(next(1_200, 2, 1), 1), reached(next(1_199, 2.1, 1), 1)]).to.deep.equal([
       [true, true],
       [false, false],
     ]);
-    expect([reached(next(1, 1, 1), 2), reached(next(1, 1, 1.01), 2)]).to.deep.equal([[true], [false]]);
+    expect([reached(next(1, 1, 0.72), 2), reached(next(1, 1, 0.73), 2)]).to.deep.equal([[true], [false]]);
     const unary = (serverCpuUs: number): Partial<Results> => ({
       measurements: [one('unary', 'ours', 0, { serverCpuUs }), one('unary', 'grpc-js echo', 0, { serverCpuUs: 10 })],
     });
-    expect([reached(unary(11), 4), reached(unary(11.1), 4)]).to.deep.equal([[true], [false]]);
+    expect([reached(unary(8), 4), reached(unary(8.1), 4)]).to.deep.equal([[true], [false]]);
   });
 
   it('judges keys and writes by next() of the same round', () => {
@@ -87,6 +88,8 @@ describe('bench', () => {
     const even = [scaling('uids', 1_000, 1_100_000, 115), scaling('uids', 1_000_000, 1_000_000, 105), scaling('sections', 1, 5, 0)];
     expect(reached({ scalings: even }, 8)).to.deep.equal([true, undefined, true]);
     expect(reached({ scalings: [...even, scaling('uids', 10_000_000, 990_000, 105)] }, 8)).to.deep.equal([false, undefined, false]);
+    const sections = (rate: number) => reached({ scalings: [scaling('sections', 1, 100, 0), scaling('sections', 10_000, rate, 0)] }, 8)[1];
+    expect([95, 94].map(sections)).to.deep.equal([true, false]);
     const memory = (bytesPerUid: number): Partial<Results> => ({ memory: { touchedUids: 10, bytesPerUid, residentBytesPerUid: 5 } });
     expect([reached(memory(4.2), 7), reached(memory(4.21), 7)]).to.deep.equal([
       [true, undefined, undefined],
@@ -110,7 +113,7 @@ describe('bench', () => {
       'next(), 256 callers               ioredis everysec    500   1.000   2.000     3.000         8.000         5.000           7           2.00        0.500',
       'one commit a number, 256 callers  etcd                 10   1.000   2.000     3.000         4.000         5.000           7         100.00        1.000',
     ]);
-    expect(lines.find((line) => line.startsWith('2'))).to.match(/^2 +FAIL +next\(\): server CPU over redis-server's +0\.500 x +<= 0\.25 x$/);
+    expect(lines.find((line) => line.startsWith('2'))).to.match(/^2 +FAIL +next\(\): server CPU over redis-server's +0\.500 x +<= 0\.18 x$/);
     expect(
       aligned(
         [
@@ -153,6 +156,28 @@ describe('bench', () => {
   it('puts uids into sections: the first few of each', () => {
     const uids = { sections: 3, perSection: 2, sectionSize: 100 };
     expect(Array.from({ length: countOf(uids) }, (_, place) => uidAt(uids, place))).to.deep.equal([0, 1, 100, 101, 200, 201]);
+  });
+
+  it('draws every uid of a load about equally often, and no other', () => {
+    const drawn = Array.from({ length: 6_000 }, drawerOf({ sections: 3, perSection: 2, sectionSize: 100 }, 1));
+    expect([...new Set(drawn)]).to.have.members([0, 1, 100, 101, 200, 201]);
+    for (const uid of new Set(drawn)) expect(drawn.filter((other) => other === uid).length).to.be.within(900, 1_100);
+  });
+
+  it('charges a sample to the kernel, to the collector, or else to the nearest caller in a group', () => {
+    const [ours, http2] = ['7f01 JS:*take file:///x/dist/src/a.js:1', 'c1 node::http2::Http2Session::OnStreamRead'];
+    const stacks = {
+      kernel: ['ffffffff818a8b9e tcp_sendmsg', http2],
+      garbage: ['a1 memmove', 'b1 v8::internal::Heap::CollectGarbage', ours],
+      ours: ['a1 memmove', ours, http2],
+      gRPC: ['7f02 JS:*write /x/node_modules/@grpc/grpc-js/build/src/call.js:1', ours],
+      http2: ['a2 malloc', http2, ours],
+      runtime: ['a3 Builtins_RunMicrotasks', http2],
+    };
+    const text = Object.values(stacks).map((stack) => `  42 \n\t${stack.join('\n\t  ')}\n\n`);
+    const samples = parseSamples(text.join(''));
+    expect(samples.map(({ group }) => group)).to.deep.equal(Object.keys(stacks));
+    expect(samples[0]).to.include({ pid: 42, symbol: 'tcp_sendmsg' });
   });
 
   it('finds where the time of a profile went, waiting aside', () => {

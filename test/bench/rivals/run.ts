@@ -6,9 +6,11 @@ import type { Measurement } from './figures.js';
 import { measureMemory, memoryEnv } from './memory.js';
 import { Background, heatUp, measureOpenLoop, offersOf } from './open-loops.js';
 import { measureIdle } from './idle.js';
+import { PACKAGES } from './find-program.js';
+import { profileGroups, removeSymbolFiles } from './profile-groups.js';
 import { profiledEnv, toggleProfile } from './profile.js';
 import type { Idle, Memory, OpenLoop, Results, Scaling, Takeover, WorkerRun } from './results.js';
-import { measureScaling, openSections } from './scaling.js';
+import { measureScaling, openSections, sectionCells } from './scaling.js';
 import { showFixed, showNumber } from './show.js';
 import type { Rivals, Stage } from './stage.js';
 import type { OurCluster } from './systems/ours.js';
@@ -50,6 +52,7 @@ class Run {
       `${options.rounds} rounds of ${options.seconds} s a cell, on ${cpus().length} x ${cpus()[0]?.model ?? 'unknown processor'}, Node ${process.versions.node}`,
     );
     const client = await this.#stage.startClient();
+    this.#cleanUpAfter(client.pid);
     const isLoaded = [...options.parts].some((part) => part !== 'memory' && part !== 'workers');
     // Before everything else starts: nothing but the hosts is there then.
     if (options.parts.has('workers')) await this.#tried('workers', () => this.#workersPart(client));
@@ -68,7 +71,12 @@ class Run {
       this.#stage.startOurs({ stores: 3, allocEnv: profiledEnv('alloc', this.#stage.profileDir) }),
       this.#stage.startRivals(),
     ]);
+    this.#cleanUpAfter(ours.allocPid);
     return { ours, rivals };
+  }
+
+  #cleanUpAfter(profiledPid: number): void {
+    if (this.#stage.options.isProfiled) process.once('exit', () => removeSymbolFiles(profiledPid));
   }
 
   async #memoryPart(client: ClientMachine): Promise<void> {
@@ -102,18 +110,31 @@ class Run {
 
   async #loads(client: ClientMachine, { ours, rivals }: { readonly ours: OurCluster; readonly rivals: Rivals }): Promise<void> {
     const { options } = this.#stage;
-    const cells = cellsOf({ options, ours, client, rivals });
+    const cells = await cellsOf({ options, ours, client, rivals });
     this.#idle = await measureIdle(ours, options.seconds);
     for (const cell of cells) await this.#tried(cell.name, () => cell.run(options.seconds * HEAT_UP_SHARE));
     if (options.parts.has('scale')) await this.#tried('opening sections', () => openSections(ours, client));
-    const profiled = options.isProfiled ? [ours.allocPid, client.pid] : [];
-    for (const pid of profiled) toggleProfile(pid);
     for (let round = 0; round < options.rounds; round += 1) {
       await this.#round(cells, round);
       if (options.parts.has('scale')) await this.#scale(ours, client, round);
     }
     if (options.parts.has('open')) await this.#tried('open loops', () => this.#openPart(client, { ours, rivals }));
-    for (const pid of profiled) toggleProfile(pid);
+    if (!options.isProfiled) return;
+    const own = [...cells.filter(({ name }) => name === 'ours'), ...(options.parts.has('scale') ? sectionCells(ours, client) : [])];
+    await this.#profile(own, { AllocSvr: ours.allocPid, client: client.pid });
+  }
+
+  /** Runs our loads once more for each profiler, so that the rounds are undisturbed and no rival is in a profile. */
+  async #profile(cells: readonly Cell[], processes: Readonly<Record<string, number>>): Promise<void> {
+    const { folder } = this.#stage;
+    const { seconds } = this.#stage.options;
+    if (this.#stage.find('perf', PACKAGES.perf) !== undefined) {
+      for (const cell of cells)
+        await this.#tried('the profile by group', async () => console.log(`\n${await profileGroups(cell, { processes, folder, seconds })}`));
+    }
+    for (const pid of Object.values(processes)) toggleProfile(pid);
+    for (const cell of cells) await cell.run(seconds);
+    for (const pid of Object.values(processes)) toggleProfile(pid);
   }
 
   /** Each cell comes first equally often. */

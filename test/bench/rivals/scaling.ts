@@ -1,5 +1,5 @@
 import type { ClientMachine } from './client/client-machine.js';
-import { CALLERS } from './cells.js';
+import { CALLERS, type Cell } from './cells.js';
 import type { Scaling } from './results.js';
 import { type OurCluster, UIDS_PER_SECTION } from './systems/ours.js';
 import { countOf, type Uids } from './uids.js';
@@ -25,6 +25,11 @@ export async function openSections(ours: OurCluster, client: ClientMachine): Pro
   for (const uids of BY_SECTIONS) await client.touch(ours.endpoints, uids, 1);
 }
 
+/** Returns the loads with 1, 100 and 10,000 sections, for profiling. */
+export function sectionCells(ours: OurCluster, client: ClientMachine): Cell[] {
+  return BY_SECTIONS.map((uids) => cellOf(ours, client, uids));
+}
+
 /** One round of every size; `shift` places another one first. */
 export async function measureScaling(
   ours: OurCluster,
@@ -38,12 +43,22 @@ export async function measureScaling(
   const shift = round % sizes.length;
   const found: Scaling[] = [];
   for (const { dimension, size, uids } of [...sizes.slice(shift), ...sizes.slice(0, shift)]) {
-    const system = ours.as('ours', { type: 'seqsvr', endpoints: ours.endpoints, frame: 1 });
-    const load = { callers: CALLERS, warmUpMs: seconds * WARM_UP_SHARE * 1_000, measureMs: seconds * 1_000, pids: system.pids };
     const [entriesBefore, beginMs] = [await ours.committedEntries(), performance.now()];
-    const { opsPerSecond } = await client.closed(system.target, uids, load);
+    const { opsPerSecond } = await cellOf(ours, client, uids).run(seconds);
     const entries = (await ours.committedEntries()) - entriesBefore;
     found.push({ dimension, size, round, opsPerSecond, entriesPerSecond: entries / ((performance.now() - beginMs) / 1_000) });
   }
   return found;
+}
+
+function cellOf(ours: OurCluster, client: ClientMachine, uids: Uids): Cell {
+  const system = ours.as('ours', { type: 'seqsvr', endpoints: ours.endpoints, frame: 1 });
+  const run = (seconds: number) =>
+    client.closed(system.target, uids, {
+      callers: CALLERS,
+      warmUpMs: seconds * WARM_UP_SHARE * 1_000,
+      measureMs: seconds * 1_000,
+      pids: system.pids,
+    });
+  return { work: 'next', name: `${uids.sections} sections`, system, run };
 }

@@ -9,6 +9,7 @@ import { startEtcd } from './systems/etcd.js';
 import { OurCluster } from './systems/ours.js';
 import { startPostgres } from './systems/postgres.js';
 import { type RedisSystem, startRedis } from './systems/redis.js';
+import { startTcpEcho, type TcpEcho } from './systems/tcp-echo.js';
 import { WorkerHost } from './systems/worker-host.js';
 import type { RivalSystem } from './system.js';
 
@@ -18,6 +19,7 @@ export interface Rivals {
   readonly etcd: RivalSystem | undefined;
   readonly postgres: RivalSystem | undefined;
   readonly echo: RivalSystem | undefined;
+  readonly tcpEcho: TcpEcho | undefined;
 }
 
 /** Everything that runs while it is measured: our cluster, the rivals, the client machine. */
@@ -68,14 +70,25 @@ export class Stage {
   async startRivals(): Promise<Rivals> {
     const redis = (fsync: 'everysec' | 'always') =>
       this.#start('redis-server', PACKAGES.redis, ['next', 'frames', 'open'], (program) => startRedis(program, this.folder, fsync));
-    const [everysec, always, etcd, postgres, echo] = await Promise.all([
+    const [everysec, always, etcd, postgres, echo, tcpEcho] = await Promise.all([
       redis('everysec'),
       redis('always'),
       this.#start('etcd', PACKAGES.etcd, ['etcd'], (program) => startEtcd(program, this.folder)),
       this.#start('postgres', PACKAGES.postgres, ['postgres'], (program) => startPostgres(program, this.folder)),
       this.#needs(['unary']) ? this.#kept(startEcho({ responseBytes: answerBytes() })) : undefined,
+      this.#start('gcc', PACKAGES.gcc, process.platform === 'linux' ? ['frames'] : [], () => startTcpEcho(this.folder)),
     ]);
-    return { everysec, always, etcd, postgres, echo };
+    return { everysec, always, etcd, postgres, echo, tcpEcho };
+  }
+
+  /** Returns the path of a program. If it is missing, says so once and names its Debian package. */
+  find(name: string, debian: string): string | undefined {
+    const program = findProgram(name);
+    if (program === undefined && !this.#absent.has(name)) {
+      console.log(`${name} is not installed, so what needs it is left out (Debian: apt-get install ${debian}, or run with --install)`);
+      this.#absent.add(name);
+    }
+    return program;
   }
 
   /** Ends all of it. Never rejects: what would not end is said. */
@@ -87,20 +100,15 @@ export class Stage {
     for (const outcome of await Promise.allSettled(stops.map((stop) => stop()))) if (outcome.status === 'rejected') console.error(outcome.reason);
   }
 
-  async #start<System extends RivalSystem>(
+  async #start<System extends Pick<RivalSystem, 'stop'>>(
     name: string,
     debian: string,
     parts: readonly Part[],
     start: (program: string) => Promise<System>,
   ): Promise<System | undefined> {
     if (!this.#needs(parts)) return undefined;
-    const program = findProgram(name);
-    if (program === undefined) {
-      if (!this.#absent.has(name))
-        console.log(`${name} is not installed, so it is left out (Debian: apt-get install ${debian}, or run with --install)`);
-      this.#absent.add(name);
-      return undefined;
-    }
+    const program = this.find(name, debian);
+    if (program === undefined) return undefined;
     try {
       return await this.#kept(start(program));
     } catch (error) {

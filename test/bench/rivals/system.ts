@@ -10,9 +10,13 @@ export type Target =
   | { readonly type: 'keys' | 'write'; readonly endpoints: readonly string[] }
   /** A bare grpc-js client of the unary method Next; `route`: who tells the version of the routing table, nobody for the echo. */
   | { readonly type: 'unary'; readonly address: string; readonly route: string }
+  /** Frames of a fixed size to the C echo, each standing for `opsPerFrame` operations. */
+  | { readonly type: 'echo-frames'; readonly port: number; readonly frameBytes: number; readonly opsPerFrame: number }
   | { readonly type: 'redis'; readonly port: number }
   | { readonly type: 'etcd'; readonly address: string }
   | { readonly type: 'postgres'; readonly port: number; readonly user: string };
+
+export type TargetOf<Type extends Target['type']> = Extract<Target, { readonly type: Type }>;
 
 /** One of those that are measured against each other. */
 export interface RivalSystem {

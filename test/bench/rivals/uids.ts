@@ -1,3 +1,5 @@
+import { randomInt } from 'node:crypto';
+
 /** Which uids a load is on: the first `perSection` of each of the first `sections`. */
 export interface Uids {
   readonly sections: number;
@@ -16,8 +18,19 @@ export function uidAt({ perSection, sectionSize }: Uids, place: number): number 
   return section * sectionSize + (place - section * perSection);
 }
 
-/** Draws one of them, each as likely as the others. */
-export function drawerOf(uids: Uids): () => number {
-  const count = countOf(uids);
-  return () => uidAt(uids, Math.floor(Math.random() * count));
+/** Draws uids uniformly. Xorshift costs less than Math.random(), and unlike a prepared table it takes no cache. */
+export function drawerOf(uids: Uids, seed = randomInt(1, 2 ** 31)): () => number {
+  const { sections, perSection, sectionSize } = uids;
+  const state = Int32Array.of(seed);
+  const scale = sections / 2 ** 32;
+  return () => {
+    let bits = state[0] ?? 1;
+    bits ^= bits << 13;
+    bits ^= bits >>> 17;
+    bits ^= bits << 5;
+    state[0] = bits;
+    const position = (bits >>> 0) * scale;
+    const section = position | 0;
+    return section * sectionSize + (((position - section) * perSection) | 0);
+  };
 }

@@ -3,8 +3,11 @@ import { cpuMicrosOfSystem } from '../system.js';
 import type { Figures } from '../figures.js';
 import type { Driver } from './driver.js';
 
-/** Calls that one measurement has room for; those after it are counted, and their latency is not looked at. */
-const LATENCIES_MAX = 1 << 24;
+/**
+ * About this many calls a millisecond are timed, evenly spread; of a slower system, all. Reading the clock for every
+ * call would take a tenth of a fast client's time.
+ */
+const TIMED_PER_MS = 20;
 
 export interface ClosedLoad {
   readonly callers: number;
@@ -17,35 +20,47 @@ export interface ClosedLoad {
 
 /** Every caller waits for its number before it asks for the next one: the same loop for all systems. Rejects with the first failure. */
 export async function closedLoop(driver: Driver, draw: () => number, load: ClosedLoad): Promise<Figures> {
-  const latenciesMs = new Float64Array(LATENCIES_MAX);
+  const latenciesMs: number[] = [];
+  const firstMs = performance.now();
+  let startedCount = 0;
+  let nextTimed = 0;
   let callCount = 0;
-  let edgeMs = performance.now() + load.warmUpMs;
+  let edgeMs = firstMs + load.warmUpMs;
   let begun: Reading | undefined;
   let ended: Reading | undefined;
   /** Called once at the beginning of what is measured, and once at its end. */
   const crossEdge = (): void => {
     if (begun === undefined) {
       callCount = 0;
+      latenciesMs.length = 0;
       begun = read(load.pids);
       edgeMs = begun.atMs + load.measureMs;
     } else {
       ended ??= read(load.pids);
     }
   };
+  const startTiming = (): number => {
+    const nowMs = performance.now();
+    // An odd stride does not keep hitting the same position in a frame.
+    nextTimed = startedCount + ((startedCount / ((nowMs - firstMs + 1) * TIMED_PER_MS)) | 1);
+    return nowMs;
+  };
   const caller = async (): Promise<void> => {
-    for (let startMs = performance.now(); ; ) {
+    for (;;) {
+      startedCount += 1;
+      const startMs = startedCount >= nextTimed ? startTiming() : undefined;
       await driver.call(draw);
-      const endMs = performance.now();
       if (ended !== undefined) return;
-      latenciesMs[callCount] = endMs - startMs;
       callCount += 1;
+      if (startMs === undefined) continue;
+      const endMs = performance.now();
+      latenciesMs.push(endMs - startMs);
       if (endMs >= edgeMs) crossEdge();
-      startMs = endMs;
     }
   };
   await Promise.all(Array.from({ length: load.callers }, caller));
   if (begun === undefined || ended === undefined) throw new Error('a load ends after both edges');
-  const sorted = latenciesMs.subarray(0, Math.min(callCount, LATENCIES_MAX)).sort();
+  const sorted = Float64Array.from(latenciesMs).sort();
   const opCount = callCount * driver.opsPerCall;
   return {
     opsPerSecond: opCount / ((ended.atMs - begun.atMs) / 1_000),

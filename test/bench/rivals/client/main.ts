@@ -12,6 +12,7 @@ import { openLoop } from './open-loop.js';
 import { openPostgres } from './postgres-driver.js';
 import { openRedis } from './redis-driver.js';
 import { openKeys, openSeqsvr, openWrite } from './seqsvr-driver.js';
+import { openEchoFrames } from './tcp-driver.js';
 import { touch } from './touch.js';
 import { openUnary } from './unary-driver.js';
 
@@ -57,6 +58,8 @@ function open(target: Target, draw: () => number): Driver | Promise<Driver> {
       return openWrite(target);
     case 'unary':
       return openUnary({ ...target, draw });
+    case 'echo-frames':
+      return openEchoFrames(target);
     case 'redis':
       return openRedis(target);
     case 'etcd':

@@ -1,6 +1,6 @@
 import type { Driver } from './driver.js';
 
-/** Draws its uid and has its answer at once: the floor under every latency of the open loop, which is the client machine's own. */
+/** Draws a uid and answers at once, which shows the cost of the load generator itself. */
 export function openNobody(): Driver {
   return { opsPerCall: 1, call: (draw) => Promise.resolve(draw()), close: () => undefined };
 }

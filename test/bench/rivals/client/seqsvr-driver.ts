@@ -4,10 +4,11 @@ import type { Driver } from './driver.js';
 /** Our own client, as an application has it. `frame` above 1: nextMany of so many uids. */
 export async function openSeqsvr({ endpoints, frame }: { readonly endpoints: readonly string[]; readonly frame: number }): Promise<Driver> {
   const client = await SeqClient.connect({ endpoints });
-  const nextMany = async (draw: () => number): Promise<void> => {
-    const uids: number[] = [];
-    for (let at = 0; at < frame; at += 1) uids.push(draw());
-    for (const item of await client.nextMany(uids)) if (typeof item !== 'bigint') throw item;
+  const blank = Array.from({ length: frame }, () => 0);
+  const nextMany = (draw: () => number): Promise<void> => {
+    const uids = blank.slice();
+    for (let at = 0; at < frame; at += 1) uids[at] = draw();
+    return client.nextMany(uids).then(throwFirstError);
   };
   return {
     opsPerCall: frame,
@@ -26,4 +27,8 @@ export async function openKeys({ endpoints }: { readonly endpoints: readonly str
 export async function openWrite({ endpoints }: { readonly endpoints: readonly string[] }): Promise<Driver> {
   const client = await SeqClient.connect({ endpoints });
   return { opsPerCall: 1, call: (draw) => client.uid(draw()).write(() => undefined), close: () => client.close() };
+}
+
+function throwFirstError(items: readonly (bigint | Error)[]): void {
+  for (const item of items) if (typeof item !== 'bigint') throw item;
 }
