@@ -56,8 +56,8 @@ async function compile() {
   const compiling = () => run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
   await (existsSync(main) ? compiling() : withProgress('compiling (once)', compiling));
   await import('./assets.mjs');
-  const { bundleProgram } = await import('./bundle.mjs');
-  await bundleProgram({ dist, folder: dirname(bundledMain) });
+  const { bundleCommands, bundleProgram } = await import('./bundle.mjs');
+  await Promise.all([bundleProgram({ dist, folder: dirname(bundledMain) }), bundleCommands(dist)]);
   chmodSync(main, 0o755);
   writeFileSync(builtStamp, sources);
 }
@@ -72,7 +72,7 @@ function sourcesHash() {
     readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
   );
   const hash = createHash('sha256');
-  for (const name of [...sources, 'tsconfig.json', 'package-lock.json']) {
+  for (const name of [...sources, 'scripts/bundle.mjs', 'tsconfig.json', 'package-lock.json']) {
     const stat = statSync(join(root, name), { throwIfNoEntry: false });
     hash.update(`${name} ${stat?.size} ${stat?.mtimeMs}\n`);
   }

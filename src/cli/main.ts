@@ -1,40 +1,61 @@
 #!/usr/bin/env node
-import { basename } from 'node:path';
-import { EXIT } from '../daemon/exit.js';
-import { hasTerminal } from '../daemon/signals.js';
+// Loading modules takes most of a short command's time, so scripts/bundle.mjs bundles the commands that scripts call in
+// loops. A bundle is only a shortcut: without an up-to-date one, the same code runs from its modules.
+import type * as Crypto from 'node:crypto';
+import type * as Fs from 'node:fs';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { pathOf } from './command-tree.js';
-import { processOutput } from './output.js';
-import { runProgram } from './program.js';
+import type * as Program from './program.js';
 
-// seqctl and seqsvr are the same program. The name only affects help and messages.
-const name = basename(process.argv[1] ?? '').startsWith('seqctl') ? 'seqctl' : 'seqsvr';
-
-// A service only prints logs, so a full disk or a closed terminal must not stop it.
-const args = process.argv.slice(2);
-const isService = ['start', 'dev'].includes(pathOf(args)[0] ?? '') && !args.includes('--help');
-
-/** Fails the command if its result cannot be written. */
-function onLostOutput(error: Error & { readonly code?: string }): void {
-  // A reader that closes the pipe early (`| head`) is not an error.
-  if (error.code === 'EPIPE' || isService) return;
-  processOutput.talk(`error: what this command printed could not be written, and is lost: ${error.message}`);
-  process.exit(EXIT.failed);
+/** What a bundle was made from. */
+interface Manifest {
+  /** The bundle and its modules, relative to `dist`. */
+  readonly files: readonly string[];
+  /** The digest of their contents. File times would not survive packing and copying. */
+  readonly sha256: string;
+  /** The versions of yargs and of its dependencies in the bundle. */
+  readonly packages: Readonly<Record<string, string>>;
 }
-process.stdout.on('error', onLostOutput);
-// An error on stderr cannot be reported anywhere.
-process.stderr.on('error', () => undefined);
 
-// Without a handler, Node exits on SIGHUP even under nohup.
-if (!hasTerminal()) process.on('SIGHUP', () => undefined);
+/** Completion and `version --server` load other commands, and the stack traces of `--debug` must name the modules. */
+const NEEDS_MODULES = /^(?:__complete|--server|--debug)/;
 
-// Ctrl-C exits with 130, unless the command has installed its own handler to clean up.
-process.on('SIGINT', () => {
-  if (process.listenerCount('SIGINT') === 1) process.exit(EXIT.interrupted);
-});
+const load = createRequire(import.meta.url);
+// An import would also load the parts that Node defers, such as WebCrypto and fs.promises.
+const { createHash } = load('node:crypto') as typeof Crypto;
+const { existsSync, readFileSync } = load('node:fs') as typeof Fs;
 
-const code = await runProgram(args, { name, output: processOutput });
-// Exit only AFTER stdout is flushed. Exit explicitly, because a failed command may have left handles open.
-process.stdout.write('', (error) => {
-  if (error) onLostOutput(error);
-  process.exit(code);
-});
+const dist = fileURLToPath(new URL('../..', import.meta.url));
+const args = process.argv.slice(2);
+const { runAndExit } = bundledProgram() ?? (await import('./program.js'));
+await runAndExit(args);
+
+function bundledProgram(): typeof Program | undefined {
+  const [noun] = pathOf(args);
+  // A bundle requires ES modules to lay out help, which Node 21 to 22.11 cannot do.
+  if (noun === undefined || !process.features.require_module || args.some((arg) => NEEDS_MODULES.test(arg))) return undefined;
+  const bundle = join(dist, 'commands', noun);
+  return isUpToDate(`${bundle}.json`) ? (load(`${bundle}.cjs`) as typeof Program) : undefined;
+}
+
+function isUpToDate(manifest: string): boolean {
+  try {
+    const { files, sha256, packages } = JSON.parse(readFileSync(manifest, 'utf8')) as Manifest;
+    const hash = createHash('sha256');
+    for (const file of files) hash.update(readFileSync(`${dist}${file}`));
+    const yargs = createRequire(load.resolve('yargs/package.json'));
+    return hash.digest('hex') === sha256 && Object.entries(packages).every(([name, version]) => installedVersion(name, yargs) === version);
+  } catch (error) {
+    // A file is missing, unreadable or half written. If the modules need it too, loading them reports that.
+    if (error instanceof SyntaxError || (error instanceof Error && 'code' in error)) return false;
+    throw error;
+  }
+}
+
+/** Searches the folders itself, because some packages do not export their package.json. */
+function installedVersion(name: string, from: NodeJS.Require): string | undefined {
+  const file = (from.resolve.paths(name) ?? []).map((folder) => `${folder}/${name}/package.json`).find((path) => existsSync(path));
+  return file === undefined ? undefined : (JSON.parse(readFileSync(file, 'utf8')) as { readonly version: string }).version;
+}

@@ -1,13 +1,15 @@
+import { basename } from 'node:path';
 import yargs, { type Argv } from 'yargs';
 import { unknownCommand, unknownFlag } from '../base/did-you-mean.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
+import { hasTerminal } from '../daemon/signals.js';
 import { programVersion } from '../daemon/version.js';
 import { COMMANDS, hasIds, NOT_HERE, type Noun, NOUNS, pathOf, seeAlso } from './command-tree.js';
 import { type Choose, type Command, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
 import type { CallLog } from './connection.js';
-import { FORMATS, type Output } from './output.js';
+import { FORMATS, type Output, processOutput } from './output.js';
 import { processTerminal, type Terminal, type Streams } from './terminal.js';
 
 /** The length of a request ID in hex digits, short enough to read aloud. */
@@ -26,6 +28,41 @@ interface ProgramOptions {
   readonly output: Output;
   /** Defaults to the terminal of the process. */
   readonly terminal?: Terminal;
+}
+
+/** Runs the command line of this process, and then ends the process. */
+export async function runAndExit(args: readonly string[]): Promise<void> {
+  // seqctl and seqsvr are the same program. The name only affects help and messages.
+  const name = basename(process.argv[1] ?? '').startsWith('seqctl') ? 'seqctl' : 'seqsvr';
+
+  // A service only prints logs, so a full disk or a closed terminal must not stop it.
+  const isService = ['start', 'dev'].includes(pathOf(args)[0] ?? '') && !args.includes('--help');
+
+  /** Fails the command if its result cannot be written. */
+  function onLostOutput(error: Error & { readonly code?: string }): void {
+    // A reader that closes the pipe early (`| head`) is not an error.
+    if (error.code === 'EPIPE' || isService) return;
+    processOutput.talk(`error: what this command printed could not be written, and is lost: ${error.message}`);
+    process.exit(EXIT.failed);
+  }
+  process.stdout.on('error', onLostOutput);
+  // An error on stderr cannot be reported anywhere.
+  process.stderr.on('error', () => undefined);
+
+  // Without a handler, Node exits on SIGHUP even under nohup.
+  if (!hasTerminal()) process.on('SIGHUP', () => undefined);
+
+  // Ctrl-C exits with 130, unless the command has installed its own handler to clean up.
+  process.on('SIGINT', () => {
+    if (process.listenerCount('SIGINT') === 1) process.exit(EXIT.interrupted);
+  });
+
+  const code = await runProgram(args, { name, output: processOutput });
+  // Exit only AFTER stdout is flushed. Exit explicitly, because a failed command may have left handles open.
+  process.stdout.write('', (error) => {
+    if (error) onLostOutput(error);
+    process.exit(code);
+  });
 }
 
 /** Runs one command line and returns its exit code. Errors are printed to stderr, not thrown. */
@@ -135,7 +172,17 @@ function buildProgram(args: readonly string[], name: string, streams: ProgramStr
     .example('$0 member list', 'List the StoreSvrs')
     .epilogue('Exit codes: 0 ok, 1 failed, 2 usage, 3 unreachable or timed out, 4 unhealthy, 5 refused for safety,\n6 denied, 130 interrupted.');
   for (const [word, noun] of Object.entries(NOUNS)) addNoun(program, { word, noun, streams, choose });
+  skipUnusedHelp(program);
   return program;
+}
+
+/**
+ * yargs lays out the help page after every command, in case the handler asks for it later. None of ours does, and the
+ * layout takes longer than Node takes to start. yargs has no option for this, so this replaces an internal method.
+ */
+function skipUnusedHelp(program: Argv & { getInternalMethods?(): { getUsageInstance?(): { cacheHelpMessage(): void } } }): void {
+  const usage = program.getInternalMethods?.().getUsageInstance?.();
+  if (usage !== undefined) usage.cacheHelpMessage = () => undefined;
 }
 
 /** yargs calls only the builder of the noun on the command line, so no other module is loaded. */

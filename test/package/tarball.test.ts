@@ -6,7 +6,7 @@ import { installation, type Installation } from './installation.js';
 import { run, strangerFolder } from './project.js';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
-const PACKED_BYTES_MAX = 1_400_000;
+const PACKED_BYTES_MAX = 1_600_000;
 
 const SCRIPT = `
 import { readFileSync } from 'node:fs';
@@ -64,7 +64,7 @@ describe('the package, as npm pack makes it', function () {
     const { paths, sizeBytes, unpackedBytes } = stranger.packed;
     const strange = paths.filter(
       (path) =>
-        !/^(bin\/(seqsvr|seqctl|program\.mjs)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
+        !/^(bin\/(seqsvr|seqctl|program\.mjs)|dist\/commands\/\w+\.(cjs|json)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
           path,
         ),
     );
