@@ -16,6 +16,7 @@ export const PACKAGES = {
   gcc: 'gcc',
   libc: 'libc6-dev',
   perf: 'linux-perf',
+  tcpdump: 'tcpdump',
 } as const;
 
 /** The path of a program, or undefined when it is not installed. */

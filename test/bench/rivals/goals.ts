@@ -1,6 +1,7 @@
 import { type Spread, spreadOf } from '../figures.js';
-import { ratioOf, type Results, type Row } from './results.js';
+import { ratioOf, type Results, type Row, type WireLatency } from './results.js';
 import { showNumber, showSpread } from './show.js';
+import { ARRIVALS } from './wire/latency.js';
 
 /** What became of one goal. `isReached` undefined: what it speaks of was not measured. */
 export interface Verdict {
@@ -24,12 +25,13 @@ const ECHO: Row = { work: 'unary', system: 'grpc-js echo' };
 const ETCD: Row = { work: 'commit', system: 'etcd' };
 const POSTGRES: Row = { work: 'commit', system: 'postgres' };
 
-const RATES = [20_000, 100_000, 500_000];
 /** A rate is held when this share of it was done. */
 const HELD = 0.99;
-const P50_MAX_MS = 0.1;
-const P999_MAX_MS = 3;
-const SAMPLE_MAX_MS = 50;
+const WIRE_GOALS = [
+  { name: 'p50', figure: 'p50Ms', bound: 3 },
+  { name: 'p99', figure: 'p99Ms', bound: 1.3 },
+  { name: 'p99.9', figure: 'p999Ms', bound: 1.3 },
+] as const;
 const BYTES_PER_UID_MAX = 4.2;
 /** What a section itself costs, over its 100,000 uids: a uid by itself is to cost nothing. */
 const UNTOUCHED_BYTES_MAX = 0.1;
@@ -68,7 +70,7 @@ export function verdictsOf(results: Results): readonly Verdict[] {
     atMost(4, "unary Next: server CPU over a bare echo's", 0.8, ratioOf(measurements, 'serverCpuUs', UNARY, ECHO)),
     atLeast(5, "next(): operations/s over etcd's compare-and-set", 500, ratioOf(measurements, 'opsPerSecond', OURS, ETCD)),
     atLeast(5, "next(): operations/s over PostgreSQL's UPDATE", 50, ratioOf(measurements, 'opsPerSecond', OURS, POSTGRES)),
-    ...RATES.flatMap((rate) => openVerdicts(results, rate)),
+    ...ARRIVALS.flatMap(({ ratePerSecond }) => wireVerdicts(results, ratePerSecond)),
     memoryVerdict(results),
     ...takeoverVerdicts(results),
     uidsVerdict(results),
@@ -80,37 +82,25 @@ export function verdictsOf(results: Results): readonly Verdict[] {
   ];
 }
 
-function openVerdicts({ openLoops }: Results, rate: number): Verdict[] {
-  const find = (system: string) => openLoops.find((one) => one.system === system && one.targetPerSecond === rate);
-  const ours = find('ours');
-  const ioredis = find('ioredis everysec');
-  const at = `open loop at ${showNumber(rate, 0)}/s`;
-  const own: Verdict = {
-    goal: 6,
-    words: `${at}: p50, p99.9, longest`,
-    target: `<= ${P50_MAX_MS} ms, <= ${P999_MAX_MS} ms, <= ${SAMPLE_MAX_MS} ms`,
-    figure: ours === undefined ? '' : [ours.p50Ms, ours.p999Ms, ours.maxMs].map((ms) => `${showNumber(ms, 3)} ms`).join(', ') + heldText(ours),
-    isReached: ours === undefined ? undefined : isHeld(ours) && ours.p50Ms <= P50_MAX_MS && ours.p999Ms <= P999_MAX_MS && ours.maxMs <= SAMPLE_MAX_MS,
-  };
-  // What ioredis does not hold is nothing to be measured by.
-  if (ours === undefined || ioredis === undefined || !isHeld(ioredis)) return [own];
-  const ratio = ours.p999Ms / ioredis.p999Ms;
-  const against = {
-    goal: 6,
-    words: `${at}: p99.9 over ioredis'`,
-    target: '<= 0.25 x',
-    figure: `${showNumber(ratio, 3)} x`,
-    isReached: ratio <= 1 / 4,
-  };
-  return [own, against];
+function wireVerdicts({ wire }: Results, rate: number): Verdict[] {
+  const [ours, echo] = ['ours', 'C echo'].map((system) => wire.find((one) => one.system === system && one.ratePerSecond === rate));
+  return WIRE_GOALS.map(({ name, figure, bound }) => {
+    const unjudged = {
+      goal: 6,
+      words: `on the wire at ${showNumber(rate, 0)}/s: ${name} over the C echo's`,
+      target: `<= ${bound} x`,
+      isReached: undefined,
+    };
+    if (ours === undefined || echo === undefined) return { ...unjudged, figure: '' };
+    if (ours.droppedPackets > 0) return { ...unjudged, figure: 'the capture dropped packets' };
+    if (!isHeld(echo)) return { ...unjudged, figure: 'the echo did not hold the rate' };
+    const ratio = ours[figure] / echo[figure];
+    return { ...unjudged, figure: `${showNumber(ratio, 2)} x${isHeld(ours) ? '' : ' (rate not held)'}`, isReached: isHeld(ours) && ratio <= bound };
+  });
 }
 
-function isHeld({ opsPerSecond, targetPerSecond }: { readonly opsPerSecond: number; readonly targetPerSecond: number }): boolean {
-  return opsPerSecond >= targetPerSecond * HELD;
-}
-
-function heldText(one: { readonly opsPerSecond: number; readonly targetPerSecond: number }): string {
-  return isHeld(one) ? '' : ` (not held: ${showNumber(one.opsPerSecond, 0)}/s)`;
+function isHeld({ opsPerSecond = 0, ratePerSecond, unansweredCount }: WireLatency): boolean {
+  return opsPerSecond >= ratePerSecond * HELD && unansweredCount === 0;
 }
 
 function memoryVerdict({ memory }: Results): Verdict {
@@ -178,9 +168,9 @@ function entriesVerdict({ scalings }: Results): Verdict {
   };
 }
 
-function waitsVerdict({ openLoops }: Results): Verdict {
-  const waits = openLoops.filter(({ system }) => system === 'ours').reduce((sum, { advanceWaits }) => sum + advanceWaits, 0);
-  const isMeasured = openLoops.some(({ system }) => system === 'ours');
+function waitsVerdict({ wire }: Results): Verdict {
+  const waits = wire.filter(({ system }) => system === 'ours').reduce((sum, { events }) => sum + (events?.waits ?? Number.NaN), 0);
+  const isMeasured = wire.some(({ system }) => system === 'ours');
   return {
     goal: 9,
     words: "calls that waited for a raise in goal 6's run",

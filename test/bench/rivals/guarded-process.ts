@@ -14,7 +14,7 @@ export interface GuardedOptions {
   /** Whose it is; absent: ours. */
   readonly owner?: { readonly uid: number; readonly gid: number } | undefined;
   /** What ends it. Absent: KILL. */
-  readonly signal?: 'KILL' | 'QUIT';
+  readonly signal?: 'KILL' | 'QUIT' | 'TERM';
 }
 
 /**

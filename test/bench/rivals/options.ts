@@ -8,7 +8,7 @@ export interface BenchOptions {
   readonly rounds: number;
   /** Measured in each cell; a third of it again warms up. */
   readonly seconds: number;
-  /** Of each open loop. */
+  /** The length of one turn on the wire. */
   readonly openSeconds: number;
   /** Whose memory is measured. */
   readonly touchedUids: number;
@@ -21,17 +21,20 @@ export interface BenchOptions {
   readonly json: string | undefined;
 }
 
-const FULL = { rounds: 5, seconds: 3, openSeconds: 60, touchedUids: 10_000_000 };
+/** The longest time of one system at one rate, because a capture must fit into memory. */
+const OPEN_SECONDS_MAX = 60;
+const FULL = { rounds: 5, seconds: 1.5, openSeconds: 2, touchedUids: 10_000_000 };
 /** Under a minute, start and end included: for a look, not for a claim. */
-const QUICK = { rounds: 1, seconds: 0.5, openSeconds: 1.5, touchedUids: 2_000_000 };
+const QUICK = { rounds: 1, seconds: 0.5, openSeconds: 0.5, touchedUids: 2_000_000 };
 /** What there is no time for in that minute, unless it is asked for by name: one opens 10,000 sections, the other starts two more clusters. */
 export const LEFT_OUT_IF_QUICK: readonly Part[] = ['scale', 'workers'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
-  --quick            under a minute: ${QUICK.rounds} round of ${QUICK.seconds} s, open loops of ${QUICK.openSeconds} s; without ${LEFT_OUT_IF_QUICK.join(' and ')}, unless --only names them
+  --quick            under a minute: ${QUICK.rounds} round of ${QUICK.seconds} s, turns on the wire of ${QUICK.openSeconds} s; without ${LEFT_OUT_IF_QUICK.join(' and ')}, unless --only names them
   --rounds N         how often each cell is measured; ${FULL.rounds} unless given
   --seconds S        how long each measurement takes; ${FULL.seconds} unless given
   --only NAME[,...]  some parts: ${PARTS.join(', ')}
+                     open is the latency on the wire; it needs gcc, tcpdump and the privilege to capture
   --json FILE        writes the raw numbers there
   --profile          profiles the AllocSvr and the client, and prints where their time went: by group (needs perf) and by function
   --install          installs Debian's packages of the rivals first, as root
@@ -56,6 +59,7 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
     ...preset,
     rounds,
     seconds,
+    openSeconds: values.seconds === undefined ? preset.openSeconds : Math.min(seconds, OPEN_SECONDS_MAX / rounds),
     parts: values.only === undefined ? partsOf(values) : parseParts(values.only),
     isQuick: values.quick,
     isProfiled: values.profile,

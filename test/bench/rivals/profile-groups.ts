@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { readdirSync, rmSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { Cell } from './cells.js';
@@ -45,7 +45,10 @@ export async function profileGroups(cell: Cell, { processes, folder, seconds }: 
   const recording = perf('record', '--no-buildid', '--no-bpf-event', ...sampling, '-o', file, '--', 'sleep', String(seconds));
   await Promise.allSettled([load, recording]);
   const [{ opsPerSecond }] = await Promise.all([load, recording]);
-  const samples = parseSamples((await perf('script', '-i', file, '--no-inline', '-F', 'pid,ip,sym')).stdout);
+  const namers = new Map(Object.values(processes).map((pid) => [pid, namerOf(readFileSync(`/tmp/perf-${pid}.map`, 'utf8'))]));
+  const samples = parseSamples((await perf('script', '-i', file, '--no-inline', '-F', 'pid,ip,sym')).stdout, (pid, address) =>
+    namers.get(pid)?.(address),
+  );
   const rows = [[`profile: ${cell.work}, ${cell.name}`, 'us/op', ...GROUPS]];
   const symbols: string[][] = [];
   for (const [name, pid] of Object.entries(processes)) {
@@ -60,12 +63,30 @@ export async function profileGroups(cell: Cell, { processes, folder, seconds }: 
 }
 
 /** Parses `perf script`: a paragraph for each sample, with the pid and then the stack from its innermost frame. */
-export function parseSamples(text: string): Sample[] {
+export function parseSamples(text: string, nameAt: (pid: number, address: number) => string | undefined): Sample[] {
   return text.split('\n\n').flatMap((paragraph) => {
-    const [pid, ...stack] = paragraph.trim().split(/\s*\n\s*/);
+    const [pid, ...frames] = paragraph.trim().split(/\s*\n\s*/);
+    const stack = frames.map((frame) => {
+      const name = / \w+:[~^*+ ]/.test(frame) ? nameAt(Number(pid), Number.parseInt(frame, 16)) : undefined;
+      return name === undefined ? frame : `0 ${name}`;
+    });
     const symbol = stack[0]?.replace(/^\S+ /, '').replace(/\S*\/(node_modules|dist)\//, '');
     return symbol === undefined ? [] : [{ pid: Number(pid), group: groupOf(stack), symbol }];
   });
+}
+
+/** Looks up compiled code in V8's map. V8 reuses addresses, so the latest entry counts; perf would take any. */
+export function namerOf(map: string): (address: number) => string | undefined {
+  const entries = [...map.matchAll(/^(\w+) (\w+) (.*)$/gm)].map(([, start = '', size = '', name]) => ({
+    start: Number.parseInt(start, 16),
+    size: Number.parseInt(size, 16),
+    name,
+  }));
+  const names = new Map<number, string | undefined>();
+  return (address) => {
+    if (!names.has(address)) names.set(address, entries.findLast(({ start, size }) => address >= start && address < start + size)?.name);
+    return names.get(address);
+  };
 }
 
 /** Removes the two files that V8 writes for perf. Their places cannot be chosen in NODE_OPTIONS. */

@@ -17,7 +17,21 @@ const COLUMNS = [
   'ours: ops/s x',
   'ours: CPU x',
 ];
-const OPEN_COLUMNS = ['open loop', 'system', 'done/s', 'p50 ms', 'p99 ms', 'p99.9 ms', 'longest ms', 'raises', 'waits for a raise'];
+const WIRE_COLUMNS = [
+  'on the wire',
+  'system',
+  'p50 ms',
+  'p99 ms',
+  'p99.9 ms',
+  'max ms',
+  "caller's max",
+  'paired/s',
+  'unanswered',
+  'dropped',
+  'scrapes',
+  'raises',
+  'moves',
+];
 const SCALE_COLUMNS = ['scaling', 'size', 'ops/s', 'StoreSvr entries/s', 'rate / 10,000'];
 const WORKER_COLUMNS = ['workers of one host', 'load', 'ops/s', 'p99 ms', 'AllocSvrs us/op', 'StoreSvrs us/op', 'busiest does'];
 /** What each work is, for people. */
@@ -32,11 +46,11 @@ const WORDS: Readonly<Record<Work, string>> = {
 
 /** The one table, and whether each goal was reached. */
 export function report(results: Results): string {
-  const { measurements, openLoops, scalings } = results;
+  const { measurements, wire, scalings } = results;
   const rows = uniqueRows(measurements);
   const blocks = [
     rows.length === 0 ? [] : [...aligned([COLUMNS, ...rows.map((row) => cellsOf(results, row))], 2), ...idleLines(results)],
-    openLoops.length === 0 ? [] : aligned([OPEN_COLUMNS, ...openRows(results)], 2),
+    wire.length === 0 ? [] : aligned([WIRE_COLUMNS, ...wireRows(results)], 2),
     scalings.length === 0 ? [] : aligned([SCALE_COLUMNS, ...scaleRows(results)], 1),
     results.workerRuns.length === 0 ? [] : aligned([WORKER_COLUMNS, ...workerRows(results)], 2),
     goalLines(results),
@@ -87,14 +101,14 @@ function cellsOf({ measurements }: Results, row: Row): readonly string[] {
   ];
 }
 
-function openRows({ openLoops }: Results): readonly (readonly string[])[] {
-  return openLoops.map(({ system, targetPerSecond, opsPerSecond, p50Ms, p99Ms, p999Ms, maxMs, raises, advanceWaits }) => [
-    `${showNumber(targetPerSecond, 0)}/s`,
-    system,
-    showNumber(opsPerSecond, 0),
-    ...[p50Ms, p99Ms, p999Ms, maxMs].map((ms) => showFixed(ms, 3)),
-    showNumber(raises, 0),
-    showNumber(advanceWaits, 0),
+function wireRows({ wire }: Results): readonly (readonly string[])[] {
+  return wire.map(({ events, ...row }) => [
+    `${showNumber(row.ratePerSecond, 0)}/s`,
+    row.system,
+    ...[row.p50Ms, row.p99Ms, row.p999Ms, row.maxMs, row.callerMaxMs].map((ms) => showFixed(ms ?? Number.NaN, 3)),
+    ...[row.opsPerSecond, row.unansweredCount, row.droppedPackets, events?.scrapes, events?.raises, events?.moves].map((count) =>
+      showNumber(count ?? Number.NaN, 0),
+    ),
   ]);
 }
 

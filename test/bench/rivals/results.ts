@@ -1,19 +1,31 @@
 import { type Spread, spreadOf } from '../figures.js';
 import type { Figures, Measurement, Work } from './figures.js';
 
-/** One rate of an open loop: latency counts from when a call was due, not from when it could be sent. */
-export interface OpenLoop {
+/** The latency of one system at one rate, over all its turns. The timer's row lacks the optional fields. */
+export interface WireLatency {
   readonly system: string;
-  readonly targetPerSecond: number;
-  readonly opsPerSecond: number;
+  readonly ratePerSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly p999Ms: number;
   readonly maxMs: number;
-  /** Calls that found a window empty and waited for the stores; NaN for others than ours. */
-  readonly advanceWaits: number;
-  /** Raises that were committed meanwhile; NaN for others than ours. */
+  /** Packets that the capture of this rate lost, of any system. */
+  readonly droppedPackets: number;
+  /** Operations that were paired with an answer. */
+  readonly opsPerSecond?: number;
+  readonly unansweredCount?: number;
+  /** The longest call as its caller saw it. On the wire a redirect is an answer, and a queued call is invisible. */
+  readonly callerMaxMs?: number;
+  readonly events?: WireEvents;
+}
+
+/** What happened during our turns. NaN for other systems. */
+export interface WireEvents {
+  readonly scrapes: number;
   readonly raises: number;
+  readonly moves: number;
+  /** Calls that found a window empty and waited for a raise. */
+  readonly waits: number;
 }
 
 /** What the work grows by, and what it comes to. */
@@ -67,7 +79,7 @@ export interface WorkerRun {
 /** Everything that one run measured. */
 export interface Results {
   readonly measurements: readonly Measurement[];
-  readonly openLoops: readonly OpenLoop[];
+  readonly wire: readonly WireLatency[];
   readonly scalings: readonly Scaling[];
   readonly memory: Memory | undefined;
   readonly takeover: Takeover | undefined;

@@ -5,10 +5,10 @@ import { openLoop } from './client/open-loop.js';
 import type { Measurement } from './figures.js';
 import { verdictsOf } from './goals.js';
 import { PARTS, parseOptions } from './options.js';
-import { parseSamples } from './profile-groups.js';
+import { namerOf, parseSamples } from './profile-groups.js';
 import { topFramesOf } from './profile.js';
 import { report } from './report.js';
-import { type OpenLoop, ratioOf, type Results } from './results.js';
+import { ratioOf, type Results, type WireLatency } from './results.js';
 import { aligned, showSpread } from './show.js';
 import { parseBenchmark } from './systems/redis-benchmark.js';
 import { countOf, drawerOf, uidAt } from './uids.js';
@@ -19,12 +19,8 @@ describe('bench', () => {
     const base = { opsPerSecond: 1_000, p50Ms: 1, p99Ms: 2, p999Ms: 3, serverCpuUs: 4, clientCpuUs: 5, opCount: 6, residentMiB: 7 };
     return { ...base, work, system, round, ...figures };
   };
-  const loop = (system: string, targetPerSecond: number, figures: Partial<OpenLoop>): OpenLoop => {
-    const base = { opsPerSecond: targetPerSecond, p50Ms: 0.1, p99Ms: 1, p999Ms: 3, maxMs: 50, advanceWaits: 0, raises: 9 };
-    return { ...base, system, targetPerSecond, ...figures };
-  };
   const results = (some: Partial<Results>): Results => {
-    return { measurements: [], openLoops: [], scalings: [], memory: undefined, takeover: undefined, idle: undefined, workerRuns: [], ...some };
+    return { measurements: [], wire: [], scalings: [], memory: undefined, takeover: undefined, idle: undefined, workerRuns: [], ...some };
   };
   const reached = (some: Partial<Results>, goal: number): (boolean | undefined)[] =>
     verdictsOf(results(some))
@@ -45,7 +41,7 @@ describe('bench', () => {
   });
 
   it('judges every goal of the project, its bound included, and says what was not measured', () => {
-    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(22).fill(undefined));
+    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(28).fill(undefined));
     const next = (ops: number, p99Ms: number, serverCpuUs: number): Partial<Results> => ({
       measurements: [
         one('next', 'ours', 0, { opsPerSecond: ops, p99Ms, serverCpuUs }),
@@ -71,14 +67,24 @@ describe('bench', () => {
     expect([300, 299].flatMap((rate) => reached(beside('write', rate), 11))).to.deep.equal([true, false]);
   });
 
-  it('compares the tails of open loops only at rates that the other holds, and counts one that is not held as missed', () => {
-    const slow = { p999Ms: 13 };
-    const [own, against] = [loop('ours', 20_000, {}), loop('ioredis everysec', 20_000, slow)];
-    expect(reached({ openLoops: [own, against] }, 6)).to.deep.equal([true, true, undefined, undefined]);
-    expect(reached({ openLoops: [own, { ...against, opsPerSecond: 19_000 }] }, 6)).to.deep.equal([true, undefined, undefined]);
-    expect(reached({ openLoops: [{ ...own, opsPerSecond: 19_000 }] }, 6)).to.deep.equal([false, undefined, undefined]);
-    expect(reached({ openLoops: [{ ...own, maxMs: 51 }] }, 6)).to.deep.equal([false, undefined, undefined]);
-    expect([reached({ openLoops: [own] }, 9), reached({ openLoops: [{ ...own, advanceWaits: 1 }] }, 9)]).to.deep.equal([[true], [false]]);
+  it('judges latency on the wire by the echo, and only from a complete capture at the full rate', () => {
+    const base = { ratePerSecond: 2_000, opsPerSecond: 2_000, p50Ms: 1, p99Ms: 10, p999Ms: 20, maxMs: 30, droppedPackets: 0, unansweredCount: 0 };
+    const judged = (ours: Partial<WireLatency>, echo: Partial<WireLatency> = {}, goal = 6) =>
+      reached(
+        {
+          wire: [
+            { ...base, system: 'ours', ...ours },
+            { ...base, system: 'C echo', ...echo },
+          ],
+        },
+        goal,
+      ).slice(0, 3);
+    expect(judged({ p50Ms: 3, p99Ms: 13, p999Ms: 26 })).to.deep.equal([true, true, true]);
+    for (const missed of [{ p50Ms: 3.1, p99Ms: 13.1, p999Ms: 26.1 }, { opsPerSecond: 1_900 }, { unansweredCount: 1 }]) {
+      expect(judged(missed)).to.deep.equal([false, false, false]);
+    }
+    expect([...judged({ droppedPackets: 1 }), ...judged({}, { opsPerSecond: 1_900 })]).to.deep.equal(Array(6).fill(undefined));
+    expect([0, 1].flatMap((waits) => judged({ events: { scrapes: 1, raises: 1, moves: 1, waits } }, {}, 9))).to.deep.equal([true, false]);
   });
 
   it('judges growth by the medians of each size, and entries in the stores by the rate', () => {
@@ -175,9 +181,15 @@ describe('bench', () => {
       runtime: ['a3 Builtins_RunMicrotasks', http2],
     };
     const text = Object.values(stacks).map((stack) => `  42 \n\t${stack.join('\n\t  ')}\n\n`);
-    const samples = parseSamples(text.join(''));
+    const samples = parseSamples(text.join(''), () => undefined);
     expect(samples.map(({ group }) => group)).to.deep.equal(Object.keys(stacks));
     expect(samples[0]).to.include({ pid: 42, symbol: 'tcp_sendmsg' });
+  });
+
+  it('names an address after the code that V8 put there last', () => {
+    const nameAt = namerOf('a00 100 JS:~old\na10 10 JS:*new\n');
+    const samples = parseSamples('1\n a1f JS:~old\n\n1\n a20 JS:~old\n', (_pid, address) => nameAt(address));
+    expect(samples.map(({ symbol }) => symbol)).to.deep.equal(['JS:*new', 'JS:~old']);
   });
 
   it('finds where the time of a profile went, waiting aside', () => {
@@ -207,34 +219,22 @@ describe('bench', () => {
     expect(p50Ms).to.be.greaterThan(0);
   });
 
-  it('asks in an open loop for every call that is due, and counts its latency from then, however long it could not be made', async () => {
-    const uids: number[] = [];
-    let isHeld = true;
-    const waiting: (() => void)[] = [];
-    const driver = driverOf(async (draw) => {
-      uids.push(draw());
-      if (isHeld) await new Promise<void>((resolve) => waiting.push(resolve));
-    });
-    const load = openLoop(driver, () => 7, { ratePerSecond: 1_000_000, seconds: 0.01, warmUpSeconds: 0.001 });
-    // 11,000 are due within 11 ms, and no more than so many are ever under way.
-    while (uids.length < 4_096) await new Promise((resolve) => void setImmediate(resolve));
-    const beginMs = performance.now();
-    while (performance.now() < beginMs + 20) await new Promise((resolve) => void setImmediate(resolve));
-    expect(uids).to.have.length(4_096);
-    isHeld = false;
-    for (const settle of waiting) settle();
-    const { p50Ms, maxMs } = await load;
-    expect(uids).to.have.length(11_000);
-    expect(maxMs).to.be.greaterThan(15);
-    expect(p50Ms).to.be.greaterThan(8);
+  it('makes the calls of an open loop when they are due, without waiting for answers', async () => {
+    let nowMs = 0;
+    const calls: { readonly atMs: number; readonly answer: () => void }[] = [];
+    const sleep = (ms: number): void => {
+      nowMs += ms;
+      if (nowMs === 10) for (const { answer } of calls) answer();
+    };
+    const call = () => new Promise<void>((answer) => void calls.push({ atMs: nowMs, answer }));
+    const { maxMs } = await openLoop(call, { ratePerSecond: 1_000, burst: 2, seconds: 0.004, warmUpSeconds: 0.002 }, { nowMs: () => nowMs, sleep });
+    expect(calls.map(({ atMs }) => atMs)).to.deep.equal([0, 0, 2, 2, 4, 4]);
+    expect(maxMs).to.equal(8);
   });
 
   it('ends an open loop with the first failure', async () => {
-    const driver = driverOf(() => Promise.reject(new Error('no number')));
-    let failure: unknown;
-    await openLoop(driver, () => 7, { ratePerSecond: 1_000, seconds: 1, warmUpSeconds: 0 }).catch((error: unknown) => {
-      failure = error;
-    });
+    const load = { ratePerSecond: 1_000, burst: 1, seconds: 1, warmUpSeconds: 0 };
+    const failure = await openLoop(() => Promise.reject(new Error('no number')), load).catch((error: unknown) => error);
     expect(failure).to.be.an('error').with.property('message', 'no number');
   });
 
@@ -246,7 +246,7 @@ describe('bench', () => {
     );
     expect(parseOptions(['--quick', '--only', 'scale'])?.parts).to.deep.equal(new Set(['scale']));
     expect(parseOptions([])?.parts).to.deep.equal(new Set(PARTS));
-    expect(parseOptions([])).to.deep.include({ rounds: 5, seconds: 3, openSeconds: 60, touchedUids: 10_000_000, json: undefined });
+    expect(parseOptions([])).to.deep.include({ rounds: 5, seconds: 1.5, openSeconds: 2, touchedUids: 10_000_000, json: undefined });
     expect(() => parseOptions(['--only', 'nxt'])).to.throw(
       "--only must name some of next, keys, write, frames, unary, etcd, postgres, open, scale, memory, workers, got 'nxt'",
     );

@@ -1,24 +1,27 @@
 import { cpus } from 'node:os';
 import { messageOf } from '../../../src/base/errors.js';
 import { type Cell, cellsOf, measure } from './cells.js';
-import type { ClientMachine } from './client/client-machine.js';
+import { ClientMachine } from './client/client-machine.js';
 import type { Measurement } from './figures.js';
 import { measureMemory, memoryEnv } from './memory.js';
-import { Background, heatUp, measureOpenLoop, offersOf } from './open-loops.js';
 import { measureIdle } from './idle.js';
 import { PACKAGES } from './find-program.js';
+import type { Part } from './options.js';
 import { profileGroups, removeSymbolFiles } from './profile-groups.js';
 import { profiledEnv, toggleProfile } from './profile.js';
-import type { Idle, Memory, OpenLoop, Results, Scaling, Takeover, WorkerRun } from './results.js';
+import type { Idle, Memory, Results, Scaling, Takeover, WireLatency, WorkerRun } from './results.js';
 import { measureScaling, openSections, sectionCells } from './scaling.js';
 import { showFixed, showNumber } from './show.js';
 import type { Rivals, Stage } from './stage.js';
 import type { OurCluster } from './systems/ours.js';
 import { measureTakeover } from './takeover.js';
+import { measureWire } from './wire/latency.js';
 import { measureWorkerHost, WORKER_COUNTS } from './workers.js';
 
 /** So much of a measurement's time everything runs before the first round: what is measured is compiled code, of all systems. */
 const HEAT_UP_SHARE = 1 / 3;
+/** These parts do not use the cluster of the rounds. */
+const OWN_CLUSTERS: readonly Part[] = ['memory', 'workers', 'open'];
 
 export interface Outcome {
   readonly results: Results;
@@ -34,7 +37,7 @@ export async function runAll(stage: Stage): Promise<Outcome> {
 class Run {
   readonly #stage: Stage;
   readonly #measurements: Measurement[] = [];
-  readonly #openLoops: OpenLoop[] = [];
+  readonly #wire: WireLatency[] = [];
   readonly #scalings: Scaling[] = [];
   readonly #workerRuns: WorkerRun[] = [];
   #memory: Memory | undefined;
@@ -53,15 +56,15 @@ class Run {
     );
     const client = await this.#stage.startClient();
     this.#cleanUpAfter(client.pid);
-    const isLoaded = [...options.parts].some((part) => part !== 'memory' && part !== 'workers');
-    // Before everything else starts: nothing but the hosts is there then.
-    if (options.parts.has('workers')) await this.#tried('workers', () => this.#workersPart(client));
+    const isLoaded = [...options.parts].some((part) => !OWN_CLUSTERS.includes(part));
+    await this.#alone('workers', (own) => this.#workersPart(own));
+    await this.#alone('open', async (own) => this.#wire.push(...(await measureWire(this.#stage, own))));
     // Memory is not a matter of time, so it is measured while everything else starts.
     const [stage] = await Promise.all([isLoaded ? this.#startAll() : undefined, options.parts.has('memory') ? this.#memoryPart(client) : undefined]);
     if (stage !== undefined) await this.#loads(client, stage);
-    const [measurements, openLoops, scalings, workerRuns] = [this.#measurements, this.#openLoops, this.#scalings, this.#workerRuns];
+    const [measurements, wire, scalings, workerRuns] = [this.#measurements, this.#wire, this.#scalings, this.#workerRuns];
     return {
-      results: { measurements, openLoops, scalings, memory: this.#memory, takeover: this.#takeover, idle: this.#idle, workerRuns },
+      results: { measurements, wire, scalings, memory: this.#memory, takeover: this.#takeover, idle: this.#idle, workerRuns },
       failedCount: this.#failedCount,
     };
   }
@@ -105,20 +108,18 @@ class Run {
         }
       }
     }
-    for (const host of hosts) await host.stop();
   }
 
   async #loads(client: ClientMachine, { ours, rivals }: { readonly ours: OurCluster; readonly rivals: Rivals }): Promise<void> {
     const { options } = this.#stage;
     const cells = await cellsOf({ options, ours, client, rivals });
-    this.#idle = await measureIdle(ours, options.seconds);
     for (const cell of cells) await this.#tried(cell.name, () => cell.run(options.seconds * HEAT_UP_SHARE));
     if (options.parts.has('scale')) await this.#tried('opening sections', () => openSections(ours, client));
     for (let round = 0; round < options.rounds; round += 1) {
       await this.#round(cells, round);
       if (options.parts.has('scale')) await this.#scale(ours, client, round);
     }
-    if (options.parts.has('open')) await this.#tried('open loops', () => this.#openPart(client, { ours, rivals }));
+    this.#idle = await measureIdle(ours, options.seconds);
     if (!options.isProfiled) return;
     const own = [...cells.filter(({ name }) => name === 'ours'), ...(options.parts.has('scale') ? sectionCells(ours, client) : [])];
     await this.#profile(own, { AllocSvr: ours.allocPid, client: client.pid });
@@ -164,25 +165,13 @@ class Run {
     });
   }
 
-  async #openPart(client: ClientMachine, { ours, rivals }: { readonly ours: OurCluster; readonly rivals: Rivals }): Promise<void> {
-    const { seconds, openSeconds } = this.#stage.options;
-    const offers = offersOf(ours, rivals);
-    await heatUp(offers, client, seconds);
-    const background = await Background.start(ours);
-    try {
-      for (const offer of offers) {
-        await this.#tried(`${offer.name} at ${offer.ratePerSecond}/s`, async () => {
-          const found = await measureOpenLoop(offer, { ours, client, background, seconds: openSeconds });
-          this.#openLoops.push(found);
-          console.log(
-            `open loop  ${offer.name.padEnd(24)}  ${showNumber(offer.ratePerSecond, 0).padStart(9)}/s  p50 ${showFixed(found.p50Ms, 3)} ms  ` +
-              `p99.9 ${showFixed(found.p999Ms, 3)} ms  longest ${showFixed(found.maxMs, 1)} ms`,
-          );
-        });
-      }
-    } finally {
-      await background.stop();
-    }
+  /** Runs a part with a client process and servers of its own, so that it leaves no heap or compiled code behind. */
+  async #alone(part: Part, run: (client: ClientMachine) => Promise<unknown>): Promise<void> {
+    if (!this.#stage.options.parts.has(part)) return;
+    const client = await this.#stage.keep(ClientMachine.start({ profileDir: undefined }));
+    await this.#tried(part, () => run(client));
+    await client.stop();
+    await this.#stage.clear();
   }
 
   async #tried(what: string, run: () => Promise<unknown>): Promise<void> {

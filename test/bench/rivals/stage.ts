@@ -6,7 +6,7 @@ import { findProgram, PACKAGES } from './find-program.js';
 import type { BenchOptions, Part } from './options.js';
 import { startEcho } from './systems/echo.js';
 import { startEtcd } from './systems/etcd.js';
-import { OurCluster } from './systems/ours.js';
+import { OurCluster, type OurOptions } from './systems/ours.js';
 import { startPostgres } from './systems/postgres.js';
 import { type RedisSystem, startRedis } from './systems/redis.js';
 import { startTcpEcho, type TcpEcho } from './systems/tcp-echo.js';
@@ -58,24 +58,24 @@ export class Stage {
     return client;
   }
 
-  startOurs(options: { readonly stores: number; readonly allocEnv: Readonly<Record<string, string>> }): Promise<OurCluster> {
-    return this.#kept(OurCluster.start({ ...options, folder: this.folder }));
+  startOurs(options: Omit<OurOptions, 'folder'>): Promise<OurCluster> {
+    return this.keep(OurCluster.start({ ...options, folder: this.folder }));
   }
 
   startWorkers(workers: number): Promise<WorkerHost> {
-    return this.#kept(WorkerHost.start({ workers, folder: this.folder }));
+    return this.keep(WorkerHost.start({ workers, folder: this.folder }));
   }
 
   /** Those that the parts to be measured need, and that are installed. What is absent is said and left out. */
   async startRivals(): Promise<Rivals> {
     const redis = (fsync: 'everysec' | 'always') =>
-      this.#start('redis-server', PACKAGES.redis, ['next', 'frames', 'open'], (program) => startRedis(program, this.folder, fsync));
+      this.#start('redis-server', PACKAGES.redis, ['next', 'frames'], (program) => startRedis(program, this.folder, fsync));
     const [everysec, always, etcd, postgres, echo, tcpEcho] = await Promise.all([
       redis('everysec'),
       redis('always'),
       this.#start('etcd', PACKAGES.etcd, ['etcd'], (program) => startEtcd(program, this.folder)),
       this.#start('postgres', PACKAGES.postgres, ['postgres'], (program) => startPostgres(program, this.folder)),
-      this.#needs(['unary']) ? this.#kept(startEcho({ responseBytes: answerBytes() })) : undefined,
+      this.#needs(['unary']) ? this.keep(startEcho({ responseBytes: answerBytes() })) : undefined,
       this.#start('gcc', PACKAGES.gcc, process.platform === 'linux' ? ['frames'] : [], () => startTcpEcho(this.folder)),
     ]);
     return { everysec, always, etcd, postgres, echo, tcpEcho };
@@ -96,6 +96,11 @@ export class Stage {
     this.#isStopping = true;
     // The client first: to it a server that goes away is a failure.
     await this.#client?.stop();
+    await this.clear();
+  }
+
+  /** Stops all servers, so that they do not burden the next part. Never rejects. */
+  async clear(): Promise<void> {
     const stops = this.#stops.splice(0);
     for (const outcome of await Promise.allSettled(stops.map((stop) => stop()))) if (outcome.status === 'rejected') console.error(outcome.reason);
   }
@@ -110,7 +115,7 @@ export class Stage {
     const program = this.find(name, debian);
     if (program === undefined) return undefined;
     try {
-      return await this.#kept(start(program));
+      return await this.keep(start(program));
     } catch (error) {
       this.#failedCount += 1;
       console.error(`${name} could not be started: ${messageOf(error)}`);
@@ -119,7 +124,7 @@ export class Stage {
   }
 
   /** What is still starting when everything is stopped is waited for, and stopped as well. */
-  #kept<System extends { stop(): Promise<void> }>(starting: Promise<System>): Promise<System> {
+  keep<System extends { stop(): Promise<void> }>(starting: Promise<System>): Promise<System> {
     // What did not start has ended what it had, and whoever started it said so.
     this.#stops.push(() =>
       starting.then(

@@ -10,6 +10,10 @@ export type Target =
   | { readonly type: 'keys' | 'write'; readonly endpoints: readonly string[] }
   /** A bare grpc-js client of the unary method Next; `route`: who tells the version of the routing table, nobody for the echo. */
   | { readonly type: 'unary'; readonly address: string; readonly route: string }
+  /** A bare Exchange stream to each of two AllocSvrs, with one call a frame. */
+  | { readonly type: 'exchange'; readonly home: string; readonly away: string; readonly sectionSize: number }
+  /** A bare socket to Redis or the C echo. `isBatched`: calls share frames as they do in our client. */
+  | { readonly type: 'tcp'; readonly port: number; readonly isRedis: boolean; readonly isBatched: boolean }
   /** Frames of a fixed size to the C echo, each standing for `opsPerFrame` operations. */
   | { readonly type: 'echo-frames'; readonly port: number; readonly frameBytes: number; readonly opsPerFrame: number }
   | { readonly type: 'redis'; readonly port: number }

@@ -45,12 +45,17 @@ export class ClientMachine {
     await this.#ask({ type: 'touch', endpoints, uids, times }, 'touched');
   }
 
+  /** Closes all connections to servers. The next load opens new ones. */
+  async disconnect(): Promise<void> {
+    await this.#ask({ type: 'disconnect' }, 'disconnected');
+  }
+
   async stop(): Promise<void> {
     const child = this.#process;
     if (child.exitCode !== null || child.signalCode !== null) return;
     const gone = once(child, 'exit');
     const timer = setTimeout(() => child.kill('SIGKILL'), EXIT_LIMIT_MS);
-    child.disconnect();
+    if (child.connected) child.disconnect();
     await gone;
     clearTimeout(timer);
   }

@@ -6,13 +6,14 @@ import { drawerOf } from '../uids.js';
 import { closedLoop } from './closed-loop.js';
 import type { Driver } from './driver.js';
 import { openEtcd } from './etcd-driver.js';
+import { openExchange } from './exchange-driver.js';
 import type { Answer, Order } from './messages.js';
 import { openNobody } from './nobody-driver.js';
 import { openLoop } from './open-loop.js';
 import { openPostgres } from './postgres-driver.js';
 import { openRedis } from './redis-driver.js';
 import { openKeys, openSeqsvr, openWrite } from './seqsvr-driver.js';
-import { openEchoFrames } from './tcp-driver.js';
+import { openEchoFrames, openTcp } from './tcp-driver.js';
 import { touch } from './touch.js';
 import { openUnary } from './unary-driver.js';
 
@@ -29,8 +30,13 @@ async function carryOut(order: Order): Promise<Answer> {
     case 'open': {
       const { target, uids, load } = order;
       const draw = drawerOf(uids);
-      return { type: 'offered', figures: await openLoop(await driverTo(target, draw), draw, load) };
+      const driver = await driverTo(target, draw);
+      return { type: 'offered', figures: await openLoop(() => driver.call(draw), load) };
     }
+    case 'disconnect':
+      for (const driver of drivers.values()) await driver.close();
+      drivers.clear();
+      return { type: 'disconnected' };
     case 'touch':
       await touch(order);
       return { type: 'touched' };
@@ -60,6 +66,10 @@ function open(target: Target, draw: () => number): Driver | Promise<Driver> {
       return openUnary({ ...target, draw });
     case 'echo-frames':
       return openEchoFrames(target);
+    case 'exchange':
+      return openExchange(target);
+    case 'tcp':
+      return openTcp(target);
     case 'redis':
       return openRedis(target);
     case 'etcd':

@@ -8,6 +8,7 @@ import type { OpenFigures, OpenLoad } from './open-loop.js';
 export type Order =
   | { readonly type: 'closed'; readonly target: Target; readonly uids: Uids; readonly load: ClosedLoad }
   | { readonly type: 'open'; readonly target: Target; readonly uids: Uids; readonly load: OpenLoad }
+  | { readonly type: 'disconnect' }
   | { readonly type: 'touch'; readonly endpoints: readonly string[]; readonly uids: Uids; readonly times: number };
 
 /** What it answers; `ready` once, at its start. */
@@ -15,5 +16,6 @@ export type Answer =
   | { readonly type: 'ready' }
   | { readonly type: 'measured'; readonly figures: Figures }
   | { readonly type: 'offered'; readonly figures: OpenFigures }
+  | { readonly type: 'disconnected' }
   | { readonly type: 'touched' }
   | { readonly type: 'failed'; readonly message: string };

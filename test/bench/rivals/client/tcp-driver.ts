@@ -1,6 +1,9 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
+import { FRAMES_IN_FLIGHT } from '../../../../src/client/transport/stream.js';
+import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import type { TargetOf } from '../system.js';
+import { echoFrame, linesIn, redisIncrement } from '../wire/protocols.js';
 import type { Driver } from './driver.js';
 
 /** Sends one frame of a fixed size for each call, on one connection. */
@@ -8,6 +11,42 @@ export async function openEchoFrames({ port, frameBytes, opsPerFrame }: TargetOf
   const pipeline = await Pipeline.open(port, (bytes) => bytes.length);
   const frame = Buffer.alloc(frameBytes);
   return { opsPerCall: opsPerFrame, call: () => pipeline.send(frame, frameBytes), close: () => pipeline.close() };
+}
+
+/** Calls Redis or the echo without a client library, so that both see the arrivals that an AllocSvr sees. */
+export async function openTcp({ port, isRedis, isBatched }: TargetOf<'tcp'>): Promise<Driver> {
+  const pipeline = await Pipeline.open(port, isRedis ? integersIn : (bytes) => bytes.length);
+  const send = (uids: readonly number[]): Promise<void> => {
+    if (isRedis) return pipeline.send(uids.map(redisIncrement).join(''), uids.length);
+    const frame = echoFrame(uids.length);
+    return pipeline.send(frame, frame.length);
+  };
+  return { opsPerCall: 1, call: isBatched ? batched(send) : (draw) => send([draw()]), close: () => pipeline.close() };
+}
+
+function integersIn(bytes: Buffer): number {
+  if (bytes.includes('-')) throw new Error(`Redis answered with an error: ${bytes.toString()}`);
+  return linesIn(bytes);
+}
+
+/** Like our client, fills a frame until the turn ends and one of the frames in flight is answered. */
+function batched(send: (uids: readonly number[]) => Promise<void>): Driver['call'] {
+  const latest = Array.from({ length: FRAMES_IN_FLIGHT }, () => Promise.resolve());
+  let filling: { readonly uids: number[]; readonly answered: Promise<void> } | undefined;
+  const sendWhenFree = async (uids: readonly number[]): Promise<void> => {
+    await latest.shift();
+    if (filling?.uids === uids) filling = undefined;
+    await send(uids);
+  };
+  return (draw) => {
+    if (filling === undefined || filling.uids.length === OPS_PER_FRAME_MAX) {
+      const uids: number[] = [];
+      filling = { uids, answered: sendWhenFree(uids) };
+      latest.push(filling.answered);
+    }
+    filling.uids.push(draw());
+    return filling.answered;
+  };
 }
 
 /** A TCP connection whose answers arrive in order. `unitsIn` measures them, in bytes or lines for example. */

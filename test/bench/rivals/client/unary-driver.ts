@@ -63,7 +63,7 @@ async function requestsFor(route: string, draw: () => number): Promise<readonly 
   });
 }
 
-async function versionAt(address: string): Promise<NextRequest['routingVersion']> {
+export async function versionAt(address: string): Promise<NextRequest['routingVersion']> {
   const client = clientOf(address);
   const method: MethodDefinition<GetRouteRequest, GetRouteResponse> = RouteServiceService.getRoute;
   try {

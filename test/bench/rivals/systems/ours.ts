@@ -1,5 +1,9 @@
+import { systemClock } from '../../../../src/base/clock.js';
+import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
+import { PlacementServiceService } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
 import { TestCluster } from '../../../jepsen/cluster.js';
 import { freePorts } from '../../../jepsen/ports.js';
+import { pause, until } from '../../../jepsen/until.js';
 import { metricOf } from '../../metric.js';
 import type { RivalSystem, Target } from '../system.js';
 
@@ -7,38 +11,60 @@ import type { RivalSystem, Target } from '../system.js';
 export const UIDS_PER_SECTION = 100_000;
 /** As many as the widest load touches; those that nobody asks for cost nothing. */
 export const SECTIONS = 10_000;
+/** A move is over after this time. Polling earlier would disturb it. */
+const MOVE_MS = 1_000;
+const EVEN_SHARE = 0.8;
+const SPREAD_LIMIT_MS = 90_000;
+const ADMIN_LIMIT_MS = 10_000;
 
 export interface OurOptions {
   /** Where its folder is made. */
   readonly folder: string;
   readonly stores: number;
-  /** Laid over the environment of the AllocSvr. */
-  readonly allocEnv: Readonly<Record<string, string>>;
+  /** Default 1. */
+  readonly allocs?: number;
+  /** Default SECTIONS. */
+  readonly sections?: number;
+  /** Added to the environment of each AllocSvr. */
+  readonly allocEnv?: Readonly<Record<string, string>>;
 }
 
-/** The real cluster: StoreSvrs on disk, one AllocSvr, each a process of the program as it ships. */
+/** The real cluster: StoreSvrs on disk and AllocSvrs, each a process of the program as it ships. */
 export class OurCluster {
   readonly #cluster: TestCluster;
-  readonly #metrics: string;
+  readonly #adminAddresses = new Map<string, string>();
+  readonly #pool = new ChannelPool({ clock: systemClock });
+  readonly #sectionCount: number;
   #isStopped = false;
 
-  private constructor(cluster: TestCluster, metrics: string) {
+  private constructor(cluster: TestCluster, sectionCount: number) {
     this.#cluster = cluster;
-    this.#metrics = metrics;
+    this.#sectionCount = sectionCount;
   }
 
-  static async start({ folder, stores, allocEnv }: OurOptions): Promise<OurCluster> {
-    const [port] = await freePorts(1);
-    const adminListen = `127.0.0.1:${port}`;
-    const cluster = await TestCluster.start({
+  static async start({ folder, stores, allocs = 1, sections = SECTIONS, allocEnv = {} }: OurOptions): Promise<OurCluster> {
+    const ports = await freePorts(allocs);
+    const cluster = await TestCluster.prepare({
       stores,
-      allocs: 1,
-      storeConfig: { geometry: { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION }, keySlots: 2 ** 26 },
-      allocConfig: { adminListen },
+      allocs,
+      storeConfig: { geometry: { firstUid: 0, lastUid: sections * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION }, keySlots: 2 ** 26 },
       parentFolder: folder,
       placeOf: (name) => ({ host: '127.0.0.1', env: name.startsWith('alloc') ? allocEnv : {} }),
     });
-    return new OurCluster(cluster, `http://${adminListen}/metrics`);
+    const ours = new OurCluster(cluster, sections);
+    for (const [at, name] of cluster.allocNames.entries()) {
+      const adminListen = `127.0.0.1:${ports[at]}`;
+      ours.#adminAddresses.set(name, adminListen);
+      cluster.editConfig(name, (config) => ({ ...config, adminListen }));
+    }
+    try {
+      await cluster.startAll();
+      return ours;
+    } catch (error) {
+      console.error(cluster.lastWords());
+      await cluster.dispose();
+      throw error;
+    }
   }
 
   /** As one of the systems, reached in one of its ways. */
@@ -60,7 +86,44 @@ export class OurCluster {
 
   /** One sample of the AllocSvr's page of metrics, which is made anew for it. */
   metric(name: string): Promise<number> {
-    return metricOf(this.#metrics, name);
+    return metricOf(this.#metricsUrlOf('alloc-1'), name);
+  }
+
+  async scrape(alloc: string): Promise<string> {
+    return (await fetch(this.#metricsUrlOf(alloc))).text();
+  }
+
+  addressOf(alloc: string): string {
+    return this.#cluster.addressOf(alloc);
+  }
+
+  /** Leaves out the sections of keys. */
+  async sectionsOf(alloc: string): Promise<number[]> {
+    return (await this.#cluster.sectionsOf(alloc, alloc)).filter((section) => section < this.#sectionCount);
+  }
+
+  /** Waits until the AllocSvrs have about equal shares, then keeps the balancer from moving sections. */
+  async pinSections(): Promise<void> {
+    const { allocNames } = this.#cluster;
+    await until('the sections are spread evenly', SPREAD_LIMIT_MS, async () => {
+      const shares = await Promise.all(allocNames.map((name) => this.sectionsOf(name)));
+      return shares.every(({ length }) => length >= (EVEN_SHARE * this.#sectionCount) / allocNames.length) || undefined;
+    });
+    const request = { firstSection: 0, sectionCount: this.#sectionCount, isOver: false, reason: 'benchmark' };
+    await (await this.#leader()).call(PlacementServiceService.pinSections, request, { timeoutMs: ADMIN_LIMIT_MS });
+  }
+
+  /** Plans a move and waits until the successor owns the section. */
+  async move(section: number, toAllocId: string): Promise<void> {
+    const leader = await this.#leader();
+    const request = { firstSection: section, sectionCount: 1, toAllocId, isDryRun: false, reason: 'benchmark' };
+    await leader.call(PlacementServiceService.moveSections, request, { timeoutMs: ADMIN_LIMIT_MS });
+    await pause(MOVE_MS);
+    await until(
+      `section ${section} moves to ${toAllocId}`,
+      ADMIN_LIMIT_MS,
+      async () => (await this.sectionsOf(toAllocId)).includes(section) || undefined,
+    );
   }
 
   /** Entries of the StoreSvrs' log that are committed. */
@@ -71,8 +134,17 @@ export class OurCluster {
   async stop(): Promise<void> {
     if (this.#isStopped) return;
     this.#isStopped = true;
+    this.#pool.close();
     // Cleanly, for a profile is written at the end of its process.
-    if (this.#cluster.isRunning('alloc-1')) await this.#cluster.stop('alloc-1');
+    if (this.endpoints.length === 1 && this.#cluster.isRunning('alloc-1')) await this.#cluster.stop('alloc-1');
     await this.#cluster.dispose();
+  }
+
+  async #leader() {
+    return this.#pool.to(this.#cluster.addressOf(await this.#cluster.leader()));
+  }
+
+  #metricsUrlOf(alloc: string): string {
+    return `http://${this.#adminAddresses.get(alloc)}/metrics`;
   }
 }

@@ -1,0 +1,116 @@
+import { BinaryReader } from '@bufbuild/protobuf/wire';
+
+const GRPC_HEADER_BYTES = 5;
+/** A frame for the echo is as large as ours: this much for HTTP/2, gRPC and the frame's own fields, then the uids. */
+const ECHO_HEADER_BYTES = 42;
+const OP_BYTES = 8;
+const PREFACE_BYTES = 24;
+const HTTP2_HEADER_BYTES = 9;
+const TYPE_DATA = 0;
+const FLAG_PADDED = 8;
+/** The protobuf tags of `id`, `OpsFrame.uids` and `OpsReply.seqs`. */
+const TAGS = { id: 8, request: 50, answer: 42 };
+/** INCR is an array of two bulk strings, and its answer is an integer. */
+const REDIS_LINES = { request: 5, answer: 1 };
+const LINE_FEED = 10;
+
+/** Returns a parser for one direction of a connection. It reports whole messages; an answer has its request's key. */
+export type Protocol = (side: 'request' | 'answer', onMessage: (key: string | number, opCount: number) => void) => Parser;
+export type Parser = (bytes: Buffer) => void;
+
+/** Finds OpsFrames and OpsReplies in HTTP/2. Control frames, headers and other methods' messages have no operations. */
+export const exchangeProtocol: Protocol = (side, onMessage) => {
+  const streams = new Map<number, Parser>();
+  const open = (stream: number): Parser =>
+    grpcParser((message) => {
+      const reader = new BinaryReader(message);
+      let [id, opCount] = [0, 0];
+      while (reader.pos < reader.len) {
+        const tag = reader.uint32();
+        if (tag === TAGS.id) id = reader.uint32();
+        else if (tag === TAGS[side]) opCount += reader.bytes().length / OP_BYTES;
+        else reader.skip(tag & 7);
+      }
+      if (opCount > 0) onMessage(`${stream}/${id}`, opCount);
+    });
+  const frames = splitter(
+    HTTP2_HEADER_BYTES,
+    (header) => header.readUIntBE(0, 3),
+    (frame) => {
+      if (frame.readUInt8(3) !== TYPE_DATA) return;
+      const stream = frame.readUInt32BE(5);
+      const parser = streams.get(stream) ?? open(stream);
+      streams.set(stream, parser);
+      const data = frame.subarray(HTTP2_HEADER_BYTES);
+      parser((frame.readUInt8(4) & FLAG_PADDED) === 0 ? data : data.subarray(1, data.length - data.readUInt8(0)));
+    },
+  );
+  let prefaceLeft = side === 'request' ? PREFACE_BYTES : 0;
+  return (bytes) => {
+    frames(bytes.subarray(prefaceLeft));
+    prefaceLeft = Math.max(0, prefaceLeft - bytes.length);
+  };
+};
+
+export const echoProtocol: Protocol = (_side, onMessage) => {
+  let count = 0;
+  return splitter(
+    ECHO_HEADER_BYTES,
+    (header) => header.readUInt32BE(0) * OP_BYTES,
+    (frame) => onMessage(count++, frame.readUInt32BE(0)),
+  );
+};
+
+/** Reads a connection that carries only INCR. */
+export const redisProtocol: Protocol = (side, onMessage) => {
+  let [lineCount, count] = [0, 0];
+  return (bytes) => {
+    lineCount += linesIn(bytes);
+    while ((count + 1) * REDIS_LINES[side] <= lineCount) onMessage(count++, 1);
+  };
+};
+
+export function echoFrame(opCount: number): Buffer {
+  const frame = Buffer.allocUnsafe(ECHO_HEADER_BYTES + opCount * OP_BYTES).fill(0);
+  frame.writeUInt32BE(opCount);
+  return frame;
+}
+
+export function redisIncrement(uid: number): string {
+  return `*2\r\n$4\r\nINCR\r\n$${String(uid).length}\r\n${uid}\r\n`;
+}
+
+export function linesIn(bytes: Buffer): number {
+  let count = 0;
+  for (let at = 0; at < bytes.length; at += 1) if (bytes[at] === LINE_FEED) count += 1;
+  return count;
+}
+
+export function grpcMessage(body: Uint8Array): Buffer {
+  const message = Buffer.allocUnsafe(GRPC_HEADER_BYTES + body.length);
+  message.writeUIntBE(body.length, 0, GRPC_HEADER_BYTES);
+  message.set(body, GRPC_HEADER_BYTES);
+  return message;
+}
+
+export function grpcParser(onBody: Parser): Parser {
+  return splitter(
+    GRPC_HEADER_BYTES,
+    (header) => header.readUInt32BE(1),
+    (message) => onBody(message.subarray(GRPC_HEADER_BYTES)),
+  );
+}
+
+/** Cuts a byte stream into records, each of which has a header that gives the size of its body. */
+function splitter(headerBytes: number, bodyBytesOf: (header: Buffer) => number, onRecord: Parser): Parser {
+  let rest: Buffer = Buffer.alloc(0);
+  return (bytes) => {
+    rest = rest.length === 0 ? bytes : Buffer.concat([rest, bytes]);
+    while (rest.length >= headerBytes) {
+      const end = headerBytes + bodyBytesOf(rest);
+      if (end > rest.length) return;
+      onRecord(rest.subarray(0, end));
+      rest = rest.subarray(end);
+    }
+  };
+}
