@@ -19,8 +19,14 @@ export interface LiveStop {
   readonly slowestCallMs: number;
   readonly failed: readonly Sample[];
   readonly jumped: ReadonlyMap<bigint, bigint>;
-  /** The longest event loop turn of each node. It includes time in which the machine ran something else. */
-  readonly turns: readonly { readonly name: string; readonly longestMs: number }[];
+  readonly turns: readonly ({ readonly name: string } & Turns)[];
+}
+
+interface Turns {
+  /** A node's longest event loop turn. It includes time in which the machine ran something else. */
+  readonly longestMs: number;
+  /** The longest turn without its wait for a core. Only Linux reports that wait. */
+  readonly longestOwnMs: number;
 }
 
 /** Stops one of three real AllocSvrs while `usedCount` sections, spread over the whole set, receive calls. */
@@ -65,10 +71,10 @@ async function measure(
     slowestCallMs: latencyMs(samples, 1),
     failed: failedOf(samples),
     jumped: jumpedOf(samples),
-    turns: await Promise.all(names.map(async (name) => ({ name, longestMs: await longestTurnMs(cluster.logOf(name)) }))),
+    turns: await Promise.all(names.map(async (name) => ({ name, ...(await turnsIn(cluster.logOf(name))) }))),
   };
 }
 
-async function longestTurnMs(log: string): Promise<number> {
-  return Number(await until(`${log} has the longest turn`, LIMIT_MS, () => /"longestTurnMs":([\d.]+)/.exec(readFileSync(log, 'utf8'))?.[1]));
+async function turnsIn(log: string): Promise<Turns> {
+  return JSON.parse(await until(`${log} has the longest turn`, LIMIT_MS, () => /"turns":(\{.*?\})/.exec(readFileSync(log, 'utf8'))?.[1])) as Turns;
 }

@@ -2,6 +2,13 @@ import { type Mutant, mutant } from './mutant.js';
 
 /** Seeded bugs in src/store/state, src/store/storage and src/store/snapshot. */
 export const STORAGE_MUTANTS: readonly Mutant[] = [
+  mutant('large-batch-unsynced', {
+    rule: 'hazard 35: a batch that is prepared over several turns is synced too',
+    file: 'store/storage/classic-level.ts',
+    from: 'batch.write({ sync: true })',
+    to: 'batch.write({ sync: false })',
+    test: ['store/storage/raft-storage.test.ts', 'prepares thousands of records over several turns, and writes them in one synced batch'],
+  }),
   mutant('recovery-without-a-bump', {
     rule: 'rule 8, H18, F15: a recovery begins above everything that was handed out',
     file: 'store/snapshot/restart-state.ts',

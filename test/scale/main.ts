@@ -220,11 +220,14 @@ async function stop({ sectionCount, usedCount }: { readonly sectionCount: number
   const goalSeconds = sectionCount <= DEFAULT_SECTIONS ? 3 : 10;
   const turnMs = Math.max(...turns.map(({ longestMs }) => longestMs));
   line('calls during and right after the stop, and the slowest', `${callCount}, ${ms(slowestCallMs)}`);
-  for (const { name, longestMs } of turns) line(`longest event loop turn of ${name}`, ms(longestMs));
+  for (const { name, longestMs, longestOwnMs } of turns)
+    line(`longest event loop turn of ${name}`, `${ms(longestMs)}; ${ms(longestOwnMs)} without waiting for a core`);
   goal('clean stop', exitCode === 0 && tookMs <= goalSeconds * 1_000, `${ms(tookMs)}, exit code ${exitCode} (goal: within ${goalSeconds} s)`);
   goal('failed calls', failed.length === 0, `${failed.length} (goal: 0)`);
   goal('uids that jumped', jumped.size === 0, `${jumped.size} (goal: 0)`);
   goal('longest event loop turn', turnMs <= 50, `${ms(turnMs)} (goal: at most 50 ms)`);
+  const ownMs = Math.max(...turns.map(({ longestOwnMs }) => longestOwnMs));
+  goal('longest turn without waiting for a core', ownMs <= 50, `${ms(ownMs)} (goal: at most 50 ms)`);
 }
 
 const flags = yargs(process.argv.slice(2))

@@ -185,6 +185,7 @@ export class SimDisk {
       put: (key, value) => batch([{ type: 'put', key, value }]),
       batch,
       iterator: ({ gte, lt }) => entriesOf(read(), gte, lt),
+      pause: () => new Promise((resolve) => process.clock.defer(resolve)),
       clear: () => {
         read().clear();
         return Promise.resolve();

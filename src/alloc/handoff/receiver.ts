@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
-import type { Epoch, SectionId, Seq } from '../../model/ids.js';
+import { type Epoch, type SectionId, type Seq, toSectionId } from '../../model/ids.js';
 import type { Handoff, IncomingRange } from '../../model/window.js';
 import type { SealedCounters } from '../counters/counters.js';
 import { checkPage, type CounterPage, digestOf, hashPage, KEY_PAGES, type PageFormat, slotCountOf, UID_PAGES } from '../counters/page.js';
@@ -69,8 +69,8 @@ interface HandoffReceiverOptions {
 export class HandoffReceiver {
   readonly #options: HandoffReceiverOptions;
   readonly #assemblers = new Map<SectionId, CounterAssembler>();
-  /** Incoming sections by their owner's address. */
-  #incoming = new Map<string, readonly { readonly section: SectionId; readonly epoch: Epoch }[]>();
+  /** A range may hold very many unused sections, so it is never expanded. */
+  #incoming: readonly IncomingRange[] = [];
   readonly #pulling = new Map<string, Promise<void>>();
   /** Callbacks that wait for a section's trailer. */
   readonly #trailerWaiters = new Map<SectionId, () => void>();
@@ -82,19 +82,12 @@ export class HandoffReceiver {
 
   /** Starts to pull the newest table's incoming sections. Drops the copies of other sections unless `isAwaited`. */
   expect(incoming: readonly IncomingRange[], isAwaited: (section: SectionId) => boolean): void {
-    const byAddress = new Map<string, { section: SectionId; epoch: Epoch }[]>();
-    const wanted = new Map<SectionId, Epoch>();
-    for (const { firstSection, sectionCount, epoch, fromAddress } of incoming) {
-      const list = byAddress.get(fromAddress) ?? [];
-      byAddress.set(fromAddress, list);
-      for (let section: number = firstSection; section < firstSection + sectionCount; section += 1) {
-        list.push({ section: section as SectionId, epoch });
-        wanted.set(section as SectionId, epoch);
-      }
+    this.#incoming = incoming;
+    for (const [section, { epoch }] of this.#assemblers) {
+      const covers = (range: IncomingRange): boolean => section >= range.firstSection && section < range.firstSection + range.sectionCount;
+      if (!isAwaited(section) && incoming.find(covers)?.epoch !== epoch) this.#assemblers.delete(section);
     }
-    this.#incoming = byAddress;
-    for (const [section, { epoch }] of this.#assemblers) if (wanted.get(section) !== epoch && !isAwaited(section)) this.#assemblers.delete(section);
-    for (const address of byAddress.keys()) this.#start(address);
+    for (const { fromAddress } of incoming) this.#start(fromAddress);
   }
 
   /**
@@ -160,13 +153,27 @@ export class HandoffReceiver {
   async #pullAll(address: string): Promise<void> {
     const { clock, random } = this.#options;
     for (let attempt = 0; !this.#stopped.signal.aborted; ) {
-      const missing = (this.#incoming.get(address) ?? []).filter(({ section, epoch }) => !this.#isComplete(section, epoch));
+      const missing = this.#nextPull(address);
       if (missing.length === 0) return;
-      const succeeded = await this.#pullOnce(address, missing.slice(0, SECTIONS_PER_PULL), this.#stopped.signal);
-      const isDone = succeeded && missing.slice(0, SECTIONS_PER_PULL).every(({ section, epoch }) => this.#isComplete(section, epoch));
+      const succeeded = await this.#pullOnce(address, missing, this.#stopped.signal);
+      const isDone = succeeded && missing.every(({ section, epoch }) => this.#isComplete(section, epoch));
       attempt = isDone ? 0 : attempt + 1;
       if (!isDone) await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), this.#stopped.signal);
     }
+  }
+
+  /** The first incoming sections of one owner whose counters are still missing. */
+  #nextPull(address: string): readonly Omit<PullSection, 'has'>[] {
+    const missing: Omit<PullSection, 'has'>[] = [];
+    for (const { firstSection, sectionCount, epoch, fromAddress } of this.#incoming) {
+      if (fromAddress !== address) continue;
+      for (let offset = 0; offset < sectionCount; offset += 1) {
+        const section = toSectionId(firstSection + offset);
+        if (!this.#isComplete(section, epoch)) missing.push({ section, epoch });
+        if (missing.length === SECTIONS_PER_PULL) return missing;
+      }
+    }
+    return missing;
   }
 
   #isComplete(section: SectionId, epoch: Epoch): boolean {

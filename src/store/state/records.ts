@@ -37,7 +37,7 @@ import {
 import { CorruptionError } from '../storage/errors.js';
 import type { Caller } from './command.js';
 import { isSameSection, type Section } from './section-table.js';
-import { type Alloc, type AuditEntry, LEVEL_KEY, SECTIONS_PER_BLOCK, StoreState } from './state.js';
+import { type Alloc, type AuditEntry, BLOCK_PREFIX, LEVEL_KEY, SECTIONS_PER_BLOCK, StoreState } from './state.js';
 
 /** The protobuf tags of field 1 of SectionBlock (a message) and field 1 of SectionRecord (a varint). */
 const RANGE_TAG = (1 << 3) | 2;
@@ -55,6 +55,8 @@ const uniformBlocks = new WeakMap<Section, Uint8Array>();
  * Keys: cluster | level | lineage | alloc/<id> | member/<id> | removed | audit/<index> | block/<number>
  */
 export function recordOf(state: StoreState, key: string): StateWrite {
+  // Blocks come by the thousand, and splitting a key would cost more than encoding a uniform one.
+  if (key.startsWith(BLOCK_PREFIX)) return { key, value: encodeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) };
   const [kind = '', name = ''] = key.split('/');
   switch (kind) {
     case 'cluster':
@@ -77,8 +79,6 @@ export function recordOf(state: StoreState, key: string): StateWrite {
       const entry = state.auditAt(Number(name));
       return { key, value: entry && encodeAudit(entry) };
     }
-    case 'block':
-      return { key, value: encodeBlock(state.block(Number(name))) };
     default:
       throw new CorruptionError(`a state key of unknown kind: ${key}`);
   }

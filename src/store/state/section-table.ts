@@ -82,7 +82,7 @@ export class SectionTable {
     assert(this.contains(range), 'the sections lie within the set');
     assert(value.base <= value.maxSeq, 'base <= maxSeq');
     const end = range.firstSection + range.sectionCount;
-    for (let section = range.firstSection; section < end; section += 1) this.#values[section] = value;
+    this.#values.fill(value, range.firstSection, end);
     // Only the two ends can become boundaries, and the old boundaries between them disappear.
     for (let section = range.firstSection; section < end; section = this.#nextBoundary(section, end)) this.#updateBoundary(section);
     if (end < this.#values.length) this.#updateBoundary(end);

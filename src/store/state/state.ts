@@ -28,6 +28,7 @@ const LINEAGE_MAX = 16;
 
 /** The key of the cluster level's record, which does not exist at cluster level 0. */
 export const LEVEL_KEY = 'level';
+export const BLOCK_PREFIX = 'block/';
 
 /** The cluster's identity, settings and routing version. */
 export interface Cluster {
@@ -416,7 +417,7 @@ function auditKey(index: number): string {
 }
 
 function blockKey(number: number): string {
-  return `block/${String(number).padStart(6, '0')}`;
+  return `${BLOCK_PREFIX}${String(number).padStart(6, '0')}`;
 }
 
 function isAlikeWindow(one: Section, other: Section): boolean {

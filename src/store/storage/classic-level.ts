@@ -2,9 +2,10 @@ import { open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ClassicLevel } from 'classic-level';
 import { InvariantError } from '../../base/assert.js';
+import { nextTurn } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { DataDir } from './data-dir.js';
-import type { Database, Disk } from './database.js';
+import { type Database, type Disk, type Operation, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 
 /** The glibc and musl messages for EIO, ENOSPC, EDQUOT, EROFS, EACCES, EPERM, EMFILE, ENFILE, ENOMEM and ESTALE. */
@@ -47,7 +48,31 @@ async function openLevelDb(databasePath: string, createIfMissing: boolean): Prom
   const options = { createIfMissing, compression: false };
   const database = new ClassicLevel<string, Uint8Array>(databasePath, { keyEncoding: 'utf8', valueEncoding: 'view', ...options });
   await database.open();
-  return database;
+  return {
+    get: (key) => database.get(key),
+    getSync: (key) => database.getSync(key),
+    put: (key, value, how) => database.put(key, value, how),
+    batch: (operations, how) => (operations.length > RECORDS_PER_TURN_MAX ? writeInTurns(database, operations) : database.batch(operations, how)),
+    pause,
+    iterator: (range) => database.iterator(range),
+    clear: () => database.clear(),
+    close: () => database.close(),
+  };
+}
+
+/** A chained batch is atomic too. Small writes avoid it, because only the garbage collector frees its native memory. */
+async function writeInTurns(database: ClassicLevel<string, Uint8Array>, operations: readonly Operation[]): Promise<void> {
+  const batch = database.batch();
+  for (const operation of operations) {
+    if (batch.length % RECORDS_PER_TURN_MAX === 0) await pause();
+    if (operation.type === 'put') batch.put(operation.key, operation.value);
+    else batch.del(operation.key);
+  }
+  await batch.write({ sync: true });
+}
+
+function pause(): Promise<void> {
+  return new Promise((resolve) => nextTurn(resolve));
 }
 
 /**

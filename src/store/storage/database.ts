@@ -1,5 +1,8 @@
 import type { DataDir } from './data-dir.js';
 
+/** A batch with more records is prepared over several turns of the event loop. A long range has thousands. */
+export const RECORDS_PER_TURN_MAX = 1_000;
+
 /** The part of a file handle that the marker uses. */
 export interface DiskFile {
   read(buffer: Buffer, offset: number, length: number, position: number): Promise<{ readonly bytesRead: number }>;
@@ -27,6 +30,8 @@ export interface Database {
   batch(operations: Operation[], options: { readonly sync: true }): Promise<void>;
   /** Iterates in key order. */
   iterator(range: { readonly gte: string; readonly lt: string }): AsyncIterable<[string, Uint8Array]>;
+  /** Lets other events run while a large batch is prepared. */
+  pause(): Promise<void>;
   clear(): Promise<void>;
   close(): Promise<void>;
 }

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash as hashOnce } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { requireKnownLevel } from '../../model/cluster-level.js';
 import { type ConfState, EMPTY_CONF_STATE, type HardState, type Index, type NodeId, type Term } from '../../raft/types.js';
@@ -137,7 +137,8 @@ export function decodeApplied(bytes: Uint8Array | undefined): AppliedRecord {
  * changed, lost or outdated record does not match the digest saved with the applied index.
  */
 export class StateDigest {
-  readonly #hashes = new Map<string, Uint8Array>();
+  /** One character per byte. Strings cost the garbage collector far less than thousands of small buffers. */
+  readonly #hashes = new Map<string, string>();
   readonly #digest = Buffer.alloc(DIGEST_BYTES);
 
   /** An `undefined` value deletes the record. */
@@ -146,7 +147,7 @@ export class StateDigest {
     this.#hashes.delete(key);
     if (value === undefined) return;
     // The length prefix makes the boundary between key and value unambiguous.
-    const hash = createHash('sha256').update(`${key.length} ${key}`).update(value).digest().subarray(0, DIGEST_BYTES);
+    const hash = hashOnce('sha256', Buffer.concat([Buffer.from(`${key.length} ${key}`), value]), 'binary');
     this.#hashes.set(key, hash);
     this.#xor(hash);
   }
@@ -160,9 +161,9 @@ export class StateDigest {
     return this.#hashes.keys();
   }
 
-  #xor(hash: Uint8Array | undefined): void {
+  #xor(hash: string | undefined): void {
     if (hash === undefined) return;
-    for (let at = 0; at < DIGEST_BYTES; at += 1) this.#digest[at] = (this.#digest[at] ?? 0) ^ (hash[at] ?? 0);
+    for (let at = 0; at < DIGEST_BYTES; at += 1) this.#digest[at] = (this.#digest[at] ?? 0) ^ hash.charCodeAt(at);
   }
 }
 

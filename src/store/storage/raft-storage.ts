@@ -18,7 +18,7 @@ import { levelFrom } from '../state/records.js';
 import { LEVEL_KEY } from '../state/state.js';
 import { toCorruption, realDisk } from './classic-level.js';
 import type { DataDir, Identity } from './data-dir.js';
-import type { Database, Disk, Operation } from './database.js';
+import { type Database, type Disk, type Operation, RECORDS_PER_TURN_MAX } from './database.js';
 import { CorruptionError } from './errors.js';
 import {
   decodeApplied,
@@ -197,7 +197,8 @@ export class DiskStorage implements RaftStorage {
     if (change !== undefined) operations.push(...change.removed.map(toDeletion), put(logKey(change.added.firstIndex), change.bytes));
     if (hardState !== undefined) operations.push(put('hard', encodeHardState(hardState)));
     if (applied !== undefined) {
-      for (const { key, value } of applied.writes) this.#digest.set(key, value);
+      if (applied.writes.length > RECORDS_PER_TURN_MAX) await this.#digestInTurns(applied.writes);
+      else for (const { key, value } of applied.writes) this.#digest.set(key, value);
       operations.push(...applied.writes.map(toOperation), put('applied', encodeApplied({ ...applied, digest: this.#digest.value })));
       operations.push(...this.#setClusterLevel(applied.writes.find(({ key }) => key === LEVEL_KEY)?.value));
     }
@@ -221,6 +222,14 @@ export class DiskStorage implements RaftStorage {
     if (isVote) await this.#markerWrite;
     // Report a failure now, because the next write, which would also notice it, may be far off.
     else this.#markerWrite.catch(this.#onFatal);
+  }
+
+  /** Nothing changes the storage between the turns, because only one write is in progress at a time. */
+  async #digestInTurns(writes: readonly StateWrite[]): Promise<void> {
+    for (let at = 0; at < writes.length; at += RECORDS_PER_TURN_MAX) {
+      await this.#database.pause();
+      for (const { key, value } of writes.slice(at, at + RECORDS_PER_TURN_MAX)) this.#digest.set(key, value);
+    }
   }
 
   async #install({ index, term, confState, hardState, state }: InstallBatch): Promise<void> {

@@ -1,4 +1,5 @@
 import { open as openFile } from 'node:fs/promises';
+import { createRequire } from 'node:module';
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
 import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.js';
@@ -100,6 +101,7 @@ export async function spyOnDisk(
     spy(ClassicLevel.prototype, '_batch', ([all, options]) =>
       steps.push(`batch ${namesOf((all as { key: unknown }[]).map((one) => one.key))} ${synced(options)}`),
     ),
+    spyOnChainedBatches((options) => steps.push(`chained batch ${synced(options)}`)),
     spy(file, 'write', () => steps.push('marker written')),
     spy(file, 'datasync', async () => {
       steps.push('marker synced');
@@ -107,6 +109,11 @@ export async function spyOnDisk(
     }),
   ];
   return { steps, restore: () => restores.forEach((restore) => restore()) };
+}
+
+function spyOnChainedBatches(tell: (options: unknown) => unknown): () => void {
+  const { ChainedBatch } = createRequire(import.meta.url)('classic-level/chained-batch.js') as { ChainedBatch: { prototype: object } };
+  return spy(ChainedBatch.prototype, '_write', ([options]) => tell(options));
 }
 
 /** Tells of a call once it is done. */

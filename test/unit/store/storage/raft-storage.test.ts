@@ -4,13 +4,14 @@ import { readFile, rm } from 'node:fs/promises';
 import { expect } from 'chai';
 import { ClassicLevel } from 'classic-level';
 import { SeqError } from '../../../../src/base/errors.js';
-import type { HardState } from '../../../../src/raft/types.js';
+import { EMPTY_CONF_STATE, type HardState } from '../../../../src/raft/types.js';
+import { RECORDS_PER_TURN_MAX } from '../../../../src/store/storage/database.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { Marker } from '../../../../src/store/storage/marker.js';
 import type { OpenedStorage } from '../../../../src/store/storage/raft-storage.js';
 import { projectRoot } from '../../../project-root.js';
 import { entriesOf } from '../../raft/memory-storage.js';
-import { contentOf, copyTo, dataFilesIn, errorOf, NOTHING, openAt, rewrite, type TestFolder } from './disk.js';
+import { contentOf, copyTo, dataFilesIn, errorOf, NOTHING, openAt, put, rewrite, type TestFolder } from './disk.js';
 import { expectError, flipped, hard, key, StorageFixture, spyOnDisk } from './fixture.js';
 import { storageSuite } from './storage-suite.js';
 
@@ -29,6 +30,26 @@ describe('DiskStorage', function () {
   });
 
   afterEach(() => fixture.remove());
+
+  it('prepares thousands of records over several turns, and writes them in one synced batch', async () => {
+    await fixture.filled();
+    const { storage } = await fixture.opened();
+    const added = Array.from({ length: 2 * RECORDS_PER_TURN_MAX }, (_, at) => put(`block/${at}`, String(at)));
+    const seen: string[] = [];
+    const deletion = {
+      key: 'key/1',
+      get value() {
+        return void seen.push('last record');
+      },
+    };
+    const { steps, restore } = await spyOnDisk(folder.in('spare'));
+    setImmediate(() => seen.push('other event'));
+    await storage.write({ ...NOTHING, applied: { index: 8, confState: EMPTY_CONF_STATE, writes: [...added, deletion] } }).finally(restore);
+    expect([seen[0], steps]).to.deep.equal(['other event', ['chained batch synced']]);
+    await fixture.close();
+    const { state } = await fixture.opened();
+    expect([state.size, state.has('key/1')]).to.deep.equal([added.length + 3, false]);
+  });
 
   describe('is opened by one', () => {
     it('in the same process: a second one is told that it is in use', async () => {
