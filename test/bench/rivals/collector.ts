@@ -8,7 +8,7 @@ const COLLECTIONS = 5;
 const COLLECT_EVERY_MS = 200;
 
 /** Loaded before a program, by --import: at each SIGUSR2 it collects its garbage, and writes what memory is in use then. */
-const file = process.env['SEQSVR_BENCH_MEMORY'];
+const file = process.env['SEQSVR_BENCH_MEMORY']?.replace('{pid}', String(process.pid));
 if (file !== undefined) {
   setFlagsFromString('--expose-gc');
   process.on('SIGUSR2', () => void tell(file));

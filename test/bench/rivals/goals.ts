@@ -1,5 +1,6 @@
 import { type Spread, spreadOf } from '../figures.js';
-import { ratioOf, type Results, type Row, type WireLatency } from './results.js';
+import { GROWTH_FACTOR } from './growth.js';
+import { type Cost, type Growth, ratioOf, type Results, type Row, type WireLatency } from './results.js';
 import { showNumber, showSpread } from './show.js';
 import { ARRIVALS } from './wire/latency.js';
 
@@ -41,10 +42,12 @@ const SCALE_SPREAD_MAX = 1.1;
 const RAISE_BY = 10_000;
 /** Entries a second that have nothing to do with numbers, such as a decision of the arbiter. */
 const ENTRIES_IDLE = 5;
+/** Linear growth lies exactly on the factor, so a tenth is allowed for noise. */
+const GROWTH_MAX = GROWTH_FACTOR * 1.1;
 
 /** The goals of the project, judged by medians of ratios within one run. */
 export function verdictsOf(results: Results): readonly Verdict[] {
-  const { measurements } = results;
+  const { measurements, toolRuns } = results;
   const atLeast = (goal: number, words: string, bound: number, ratio: Spread | undefined): Verdict => ({
     goal,
     words,
@@ -79,7 +82,27 @@ export function verdictsOf(results: Results): readonly Verdict[] {
     waitsVerdict(results),
     atLeast(10, 'key().next(): operations/s over next(uid)', 0.7, ratioOf(measurements, 'opsPerSecond', KEYS, OURS)),
     atLeast(11, 'write(): operations/s over next()', 0.3, ratioOf(measurements, 'opsPerSecond', WRITE, OURS)),
+    ...['uids', 'sections', 'clients', 'AllocSvrs'].map((dimension) => growthVerdict(results, dimension)),
+    atMost(13, 'seqctl version: time over node -e 0', 2, spreadOf(toolRuns.map(({ versionMs, nodeMs }) => versionMs / nodeMs))),
+    atMost(13, 'seqctl seq next: time over node -e 0', 4, spreadOf(toolRuns.map(({ nextMs, nodeMs }) => nextMs / nodeMs))),
   ];
+}
+
+export function growthVerdict({ growths }: Results, dimension: string): Verdict {
+  const growth = growths.find((one) => one.dimension === dimension);
+  const unjudged = { goal: 12, words: `ten times the ${dimension} and the work: server CPU, memory`, target: `<= ${showNumber(GROWTH_MAX, 1)} x` };
+  const [cpu, memory] = growth === undefined ? [] : [growthOf(growth, 'cpuMs'), growthOf(growth, 'bytes')];
+  if (cpu === undefined || memory === undefined) return { ...unjudged, figure: '', isReached: undefined };
+  return {
+    ...unjudged,
+    figure: `${showNumber(cpu.median, 1)} x, ${showNumber(memory.median, 1)} x`,
+    isReached: Math.max(cpu.median, memory.median) <= GROWTH_MAX,
+  };
+}
+
+/** Divides the large cost by the small one, round by round. A cost that was lost in the noise gives no ratio. */
+export function growthOf({ rounds }: Growth, figure: keyof Cost): Spread | undefined {
+  return spreadOf(rounds.flatMap(({ small, large }) => (small[figure] > 0 ? [large[figure] / small[figure]] : [])));
 }
 
 function wireVerdicts({ wire }: Results, rate: number): Verdict[] {

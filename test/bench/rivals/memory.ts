@@ -13,7 +13,7 @@ const WARM_TIMES = 100;
 
 /** What an AllocSvr needs in its environment to tell what it has in use; `folder` is where it tells. */
 export function memoryEnv(folder: string): Readonly<Record<string, string>> {
-  return { NODE_OPTIONS: `--import=${COLLECTOR}`, SEQSVR_BENCH_MEMORY: fileIn(folder) };
+  return { NODE_OPTIONS: `--import=${COLLECTOR}`, SEQSVR_BENCH_MEMORY: fileOf('{pid}', folder) };
 }
 
 /**
@@ -39,14 +39,22 @@ export async function measureMemory(
   };
 }
 
-async function inUse({ allocPid }: OurCluster, folder: string): Promise<{ readonly bytes: number; readonly residentBytes: number }> {
-  rmSync(fileIn(folder), { force: true });
-  process.kill(allocPid, 'SIGUSR2');
-  const text = await until('the AllocSvr tells what memory it has in use', ANSWER_LIMIT_MS, () => readFileSync(fileIn(folder), 'utf8'));
-  const { heapUsed, external, rss } = JSON.parse(text) as NodeJS.MemoryUsage;
-  return { bytes: heapUsed + external, residentBytes: rss };
+/** Returns the memory of all AllocSvrs after a garbage collection. They must have been started with memoryEnv(). */
+export async function inUse({ allocPids }: OurCluster, folder: string): Promise<{ readonly bytes: number; readonly residentBytes: number }> {
+  const usages = await Promise.all(allocPids.map((pid) => usageOf(pid, folder)));
+  return {
+    bytes: usages.reduce((sum, { heapUsed, external }) => sum + heapUsed + external, 0),
+    residentBytes: usages.reduce((sum, { rss }) => sum + rss, 0),
+  };
 }
 
-function fileIn(folder: string): string {
-  return join(folder, 'alloc-memory.json');
+async function usageOf(pid: number, folder: string): Promise<NodeJS.MemoryUsage> {
+  rmSync(fileOf(pid, folder), { force: true });
+  process.kill(pid, 'SIGUSR2');
+  const text = await until('the AllocSvr tells what memory it has in use', ANSWER_LIMIT_MS, () => readFileSync(fileOf(pid, folder), 'utf8'));
+  return JSON.parse(text) as NodeJS.MemoryUsage;
+}
+
+function fileOf(pid: number | '{pid}', folder: string): string {
+  return join(folder, `memory-${pid}.json`);
 }

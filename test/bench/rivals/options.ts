@@ -1,7 +1,21 @@
 import { parseArgs } from 'node:util';
 
 /** What can be measured by itself. */
-export const PARTS = ['next', 'keys', 'write', 'frames', 'unary', 'etcd', 'postgres', 'open', 'scale', 'memory', 'workers'] as const;
+export const PARTS = [
+  'next',
+  'keys',
+  'write',
+  'frames',
+  'unary',
+  'etcd',
+  'postgres',
+  'open',
+  'scale',
+  'memory',
+  'workers',
+  'growth',
+  'tools',
+] as const;
 export type Part = (typeof PARTS)[number];
 
 export interface BenchOptions {
@@ -26,13 +40,13 @@ const OPEN_SECONDS_MAX = 60;
 const FULL = { rounds: 5, seconds: 1.5, openSeconds: 2, touchedUids: 10_000_000 };
 /** Under a minute, start and end included: for a look, not for a claim. */
 const QUICK = { rounds: 1, seconds: 0.5, openSeconds: 0.5, touchedUids: 2_000_000 };
-/** What there is no time for in that minute, unless it is asked for by name: one opens 10,000 sections, the other starts two more clusters. */
-export const LEFT_OUT_IF_QUICK: readonly Part[] = ['scale', 'workers'];
+/** These parts do not fit into that minute: they open 10,000 sections or start clusters of their own. */
+export const LEFT_OUT_IF_QUICK: readonly Part[] = ['open', 'scale', 'workers', 'growth'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
-  --quick            under a minute: ${QUICK.rounds} round of ${QUICK.seconds} s, turns on the wire of ${QUICK.openSeconds} s; without ${LEFT_OUT_IF_QUICK.join(' and ')}, unless --only names them
-  --rounds N         how often each cell is measured; ${FULL.rounds} unless given
-  --seconds S        how long each measurement takes; ${FULL.seconds} unless given
+  --quick            under a minute: ${QUICK.rounds} round of ${QUICK.seconds} s; without ${LEFT_OUT_IF_QUICK.join(', ')}, unless --only names them
+  --rounds N         how often each cell is measured; ${FULL.rounds} unless given (workers and growth: at most 3)
+  --seconds S        how long each measurement takes; ${FULL.seconds} unless given (on the wire: ${FULL.openSeconds})
   --only NAME[,...]  some parts: ${PARTS.join(', ')}
                      open is the latency on the wire; it needs gcc, tcpdump and the privilege to capture
   --json FILE        writes the raw numbers there

@@ -1,6 +1,7 @@
 import { spreadOf } from '../figures.js';
-import { verdictsOf } from './goals.js';
-import { ratioOf, type Results, type Row, spreadOfRow } from './results.js';
+import { growthOf, growthVerdict, verdictsOf } from './goals.js';
+import { GROWTH_FACTOR } from './growth.js';
+import { type Cost, type ToolRun, ratioOf, type Results, type Row, spreadOfRow } from './results.js';
 import type { Work } from './figures.js';
 import { aligned, showFixed, showNumber, showSpread } from './show.js';
 
@@ -32,6 +33,7 @@ const WIRE_COLUMNS = [
   'raises',
   'moves',
 ];
+const GROWTH_COLUMNS = ['how cost grows', 'size', 'server CPU ms', 'x', 'elapsed ms', 'x', 'memory MiB', 'x', 'verdict'];
 const SCALE_COLUMNS = ['scaling', 'size', 'ops/s', 'StoreSvr entries/s', 'rate / 10,000'];
 const WORKER_COLUMNS = ['workers of one host', 'load', 'ops/s', 'p99 ms', 'AllocSvrs us/op', 'StoreSvrs us/op', 'busiest does'];
 /** What each work is, for people. */
@@ -53,6 +55,8 @@ export function report(results: Results): string {
     wire.length === 0 ? [] : aligned([WIRE_COLUMNS, ...wireRows(results)], 2),
     scalings.length === 0 ? [] : aligned([SCALE_COLUMNS, ...scaleRows(results)], 1),
     results.workerRuns.length === 0 ? [] : aligned([WORKER_COLUMNS, ...workerRows(results)], 2),
+    results.growths.length === 0 ? [] : aligned([GROWTH_COLUMNS, ...growthRows(results)], 1),
+    results.toolRuns.length === 0 ? [] : aligned([['command', 'ms'], ...toolRows(results)], 1),
     goalLines(results),
   ];
   return blocks
@@ -132,8 +136,29 @@ function workerRows({ workerRuns }: Results): readonly (readonly string[])[] {
   });
 }
 
+function growthRows(results: Results): readonly (readonly string[])[] {
+  return results.growths.map((growth) => {
+    const { dimension, smallSize, rounds } = growth;
+    const of = (figure: keyof Cost, unit = 1): string[] => {
+      const median = (size: 'small' | 'large'): string =>
+        showFixed((spreadOf(rounds.map((round) => round[size][figure]))?.median ?? Number.NaN) / unit, 1);
+      return [`${median('small')} -> ${median('large')}`, showSpread(growthOf(growth, figure), 1)];
+    };
+    const sizes = `${showNumber(smallSize, 0)} -> ${showNumber(smallSize * GROWTH_FACTOR, 0)}`;
+    return [dimension, sizes, ...of('cpuMs'), ...of('elapsedMs'), ...of('bytes', 2 ** 20), showVerdict(growthVerdict(results, dimension).isReached)];
+  });
+}
+
+function toolRows({ toolRuns }: Results): readonly (readonly string[])[] {
+  const row = (command: string, figure: keyof ToolRun): string[] => [command, showSpread(spreadOf(toolRuns.map((run) => run[figure])), 0)];
+  return [row('node -e 0', 'nodeMs'), row('seqctl version', 'versionMs'), row('seqctl seq next', 'nextMs')];
+}
+
 function goalLines(results: Results): readonly string[] {
-  const word = (isReached: boolean | undefined): string => (isReached === undefined ? 'not measured' : isReached ? 'PASS' : 'FAIL');
-  const rows = verdictsOf(results).map(({ goal, words, target, figure, isReached }) => [String(goal), word(isReached), words, figure, target]);
+  const rows = verdictsOf(results).map(({ goal, words, target, figure, isReached }) => [String(goal), showVerdict(isReached), words, figure, target]);
   return aligned([['goal', '', '', 'figure', 'target'], ...rows], 5);
+}
+
+function showVerdict(isReached: boolean | undefined): string {
+  return isReached === undefined ? 'not measured' : isReached ? 'PASS' : 'FAIL';
 }

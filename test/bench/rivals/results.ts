@@ -76,6 +76,29 @@ export interface WorkerRun {
   readonly busiestShare: number;
 }
 
+/** The cost of a size and its work, beside that of ten times as much. */
+export interface Growth {
+  readonly dimension: string;
+  readonly smallSize: number;
+  readonly rounds: readonly { readonly small: Cost; readonly large: Cost }[];
+}
+
+export interface Cost {
+  /** Processor time of the AllocSvrs and the store. */
+  readonly cpuMs: number;
+  /** This is mostly the time of the one client process, so it is not judged. */
+  readonly elapsedMs: number;
+  /** The AllocSvrs' heap and buffers after a garbage collection, measured once before the rounds. */
+  readonly bytes: number;
+}
+
+/** One turn of `node -e 0`, `seqctl version` and `seqctl seq next`. */
+export interface ToolRun {
+  readonly nodeMs: number;
+  readonly versionMs: number;
+  readonly nextMs: number;
+}
+
 /** Everything that one run measured. */
 export interface Results {
   readonly measurements: readonly Measurement[];
@@ -85,6 +108,8 @@ export interface Results {
   readonly takeover: Takeover | undefined;
   readonly idle: Idle | undefined;
   readonly workerRuns: readonly WorkerRun[];
+  readonly growths: readonly Growth[];
+  readonly toolRuns: readonly ToolRun[];
 }
 
 /** A row of the table. */

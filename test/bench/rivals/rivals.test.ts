@@ -20,7 +20,18 @@ describe('bench', () => {
     return { ...base, work, system, round, ...figures };
   };
   const results = (some: Partial<Results>): Results => {
-    return { measurements: [], wire: [], scalings: [], memory: undefined, takeover: undefined, idle: undefined, workerRuns: [], ...some };
+    return {
+      measurements: [],
+      wire: [],
+      scalings: [],
+      memory: undefined,
+      takeover: undefined,
+      idle: undefined,
+      workerRuns: [],
+      growths: [],
+      toolRuns: [],
+      ...some,
+    };
   };
   const reached = (some: Partial<Results>, goal: number): (boolean | undefined)[] =>
     verdictsOf(results(some))
@@ -41,7 +52,7 @@ describe('bench', () => {
   });
 
   it('judges every goal of the project, its bound included, and says what was not measured', () => {
-    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(28).fill(undefined));
+    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(34).fill(undefined));
     const next = (ops: number, p99Ms: number, serverCpuUs: number): Partial<Results> => ({
       measurements: [
         one('next', 'ours', 0, { opsPerSecond: ops, p99Ms, serverCpuUs }),
@@ -101,6 +112,26 @@ describe('bench', () => {
       [true, undefined, undefined],
       [false, undefined, undefined],
     ]);
+  });
+
+  it('passes growth only if both time and memory keep to the work', () => {
+    const grown = (cpuMs: number, bytes: number, smallBytes = 1): Partial<Results> => ({
+      growths: [
+        {
+          dimension: 'uids',
+          smallSize: 5,
+          rounds: [{ small: { cpuMs: 1, elapsedMs: 1, bytes: smallBytes }, large: { cpuMs, elapsedMs: 99, bytes } }],
+        },
+      ],
+    });
+    const cases = [grown(11, 11), grown(11.1, 1), grown(1, 11.1), grown(1, 99, -1)];
+    expect(cases.map((some) => reached(some, 12)[0])).to.deep.equal([true, false, false, undefined]);
+    expect(report(results(grown(12, 1))).split('\n')[1]).to.match(/^uids +5 -> 50 +1\.0 -> 12\.0 +12\.0 .* FAIL$/);
+  });
+
+  it('judges the commands by the bare Node of the same turn', () => {
+    const judged = (nodeMs: number) => reached({ toolRuns: [{ nodeMs, versionMs: 80, nextMs: 160 }] }, 13);
+    expect([40, 39].flatMap(judged)).to.deep.equal([true, true, false, false]);
   });
 
   it('prints a row for each system, ours first, with what ours is of it, and a line for each goal', () => {
@@ -242,13 +273,13 @@ describe('bench', () => {
     expect(parseOptions(['--help'])).to.equal(undefined);
     expect(parseOptions(['--quick', '--only', 'next,open'])).to.deep.include({ isQuick: true, parts: new Set(['next', 'open']) });
     expect(parseOptions(['--quick'])?.parts).to.deep.equal(
-      new Set(['next', 'keys', 'write', 'frames', 'unary', 'etcd', 'postgres', 'open', 'memory']),
+      new Set(['next', 'keys', 'write', 'frames', 'unary', 'etcd', 'postgres', 'memory', 'tools']),
     );
     expect(parseOptions(['--quick', '--only', 'scale'])?.parts).to.deep.equal(new Set(['scale']));
     expect(parseOptions([])?.parts).to.deep.equal(new Set(PARTS));
     expect(parseOptions([])).to.deep.include({ rounds: 5, seconds: 1.5, openSeconds: 2, touchedUids: 10_000_000, json: undefined });
     expect(() => parseOptions(['--only', 'nxt'])).to.throw(
-      "--only must name some of next, keys, write, frames, unary, etcd, postgres, open, scale, memory, workers, got 'nxt'",
+      "--only must name some of next, keys, write, frames, unary, etcd, postgres, open, scale, memory, workers, growth, tools, got 'nxt'",
     );
     expect(() => parseOptions(['--rounds', '0'])).to.throw('--rounds must be a whole number in [1, 100], got 0');
     expect(() => parseOptions(['--seconds', 'x'])).to.throw('--seconds must be in [0.1, 600], got x');

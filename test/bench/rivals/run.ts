@@ -1,27 +1,31 @@
 import { cpus } from 'node:os';
 import { messageOf } from '../../../src/base/errors.js';
 import { type Cell, cellsOf, measure } from './cells.js';
-import { ClientMachine } from './client/client-machine.js';
+import type { ClientMachine } from './client/client-machine.js';
 import type { Measurement } from './figures.js';
 import { measureMemory, memoryEnv } from './memory.js';
+import { measureGrowth } from './growth.js';
 import { measureIdle } from './idle.js';
 import { PACKAGES } from './find-program.js';
 import type { Part } from './options.js';
 import { profileGroups, removeSymbolFiles } from './profile-groups.js';
 import { profiledEnv, toggleProfile } from './profile.js';
-import type { Idle, Memory, Results, Scaling, Takeover, WireLatency, WorkerRun } from './results.js';
+import type { Growth, Idle, Memory, Results, Scaling, Takeover, ToolRun, WireLatency, WorkerRun } from './results.js';
 import { measureScaling, openSections, sectionCells } from './scaling.js';
 import { showFixed, showNumber } from './show.js';
 import type { Rivals, Stage } from './stage.js';
 import type { OurCluster } from './systems/ours.js';
 import { measureTakeover } from './takeover.js';
+import { measureTools } from './tools.js';
 import { measureWire } from './wire/latency.js';
 import { measureWorkerHost, WORKER_COUNTS } from './workers.js';
 
 /** So much of a measurement's time everything runs before the first round: what is measured is compiled code, of all systems. */
 const HEAT_UP_SHARE = 1 / 3;
 /** These parts do not use the cluster of the rounds. */
-const OWN_CLUSTERS: readonly Part[] = ['memory', 'workers', 'open'];
+const OWN_CLUSTERS: readonly Part[] = ['memory', 'workers', 'open', 'growth', 'tools'];
+/** No goal rests on the workers, so they get fewer rounds. */
+const WORKER_ROUNDS_MAX = 3;
 
 export interface Outcome {
   readonly results: Results;
@@ -40,6 +44,8 @@ class Run {
   readonly #wire: WireLatency[] = [];
   readonly #scalings: Scaling[] = [];
   readonly #workerRuns: WorkerRun[] = [];
+  readonly #growths: Growth[] = [];
+  readonly #toolRuns: ToolRun[] = [];
   #memory: Memory | undefined;
   #takeover: Takeover | undefined;
   #idle: Idle | undefined;
@@ -54,17 +60,34 @@ class Run {
     console.log(
       `${options.rounds} rounds of ${options.seconds} s a cell, on ${cpus().length} x ${cpus()[0]?.model ?? 'unknown processor'}, Node ${process.versions.node}`,
     );
-    const client = await this.#stage.startClient();
-    this.#cleanUpAfter(client.pid);
     const isLoaded = [...options.parts].some((part) => !OWN_CLUSTERS.includes(part));
     await this.#alone('workers', (own) => this.#workersPart(own));
     await this.#alone('open', async (own) => this.#wire.push(...(await measureWire(this.#stage, own))));
+    await this.#alone('growth', async (own) => {
+      for await (const growth of measureGrowth(this.#stage, own)) {
+        this.#growths.push(growth);
+        console.log(`measured ten times the ${growth.dimension}`);
+      }
+    });
+    await this.#alone('tools', async () => this.#toolRuns.push(...(await measureTools(this.#stage))));
+    const client = await this.#stage.startClient(options);
+    this.#cleanUpAfter(client.pid);
     // Memory is not a matter of time, so it is measured while everything else starts.
     const [stage] = await Promise.all([isLoaded ? this.#startAll() : undefined, options.parts.has('memory') ? this.#memoryPart(client) : undefined]);
     if (stage !== undefined) await this.#loads(client, stage);
     const [measurements, wire, scalings, workerRuns] = [this.#measurements, this.#wire, this.#scalings, this.#workerRuns];
     return {
-      results: { measurements, wire, scalings, memory: this.#memory, takeover: this.#takeover, idle: this.#idle, workerRuns },
+      results: {
+        measurements,
+        wire,
+        scalings,
+        memory: this.#memory,
+        takeover: this.#takeover,
+        idle: this.#idle,
+        workerRuns,
+        growths: this.#growths,
+        toolRuns: this.#toolRuns,
+      },
       failedCount: this.#failedCount,
     };
   }
@@ -97,7 +120,7 @@ class Run {
   async #workersPart(client: ClientMachine): Promise<void> {
     const { rounds, seconds } = this.#stage.options;
     const hosts = await Promise.all(WORKER_COUNTS.map((workers) => this.#stage.startWorkers(workers)));
-    for (let round = 0; round < rounds; round += 1) {
+    for (let round = 0; round < Math.min(rounds, WORKER_ROUNDS_MAX); round += 1) {
       for (const host of round % 2 === 0 ? hosts : hosts.toReversed()) {
         for (const run of await measureWorkerHost(host, client, { round, seconds })) {
           this.#workerRuns.push(run);
@@ -168,7 +191,7 @@ class Run {
   /** Runs a part with a client process and servers of its own, so that it leaves no heap or compiled code behind. */
   async #alone(part: Part, run: (client: ClientMachine) => Promise<unknown>): Promise<void> {
     if (!this.#stage.options.parts.has(part)) return;
-    const client = await this.#stage.keep(ClientMachine.start({ profileDir: undefined }));
+    const client = await this.#stage.startClient({ isProfiled: false });
     await this.#tried(part, () => run(client));
     await client.stop();
     await this.#stage.clear();

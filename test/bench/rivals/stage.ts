@@ -51,8 +51,9 @@ export class Stage {
     return this.#isStopping;
   }
 
-  async startClient(): Promise<ClientMachine> {
-    const client = await ClientMachine.start({ profileDir: this.profileDir });
+  /** The previous client must have been stopped. */
+  async startClient({ isProfiled }: { readonly isProfiled: boolean }): Promise<ClientMachine> {
+    const client = await ClientMachine.start({ profileDir: isProfiled ? this.profileDir : undefined });
     if (this.#isStopping) await client.stop();
     else this.#client = client;
     return client;

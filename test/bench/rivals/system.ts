@@ -10,6 +10,8 @@ export type Target =
   | { readonly type: 'keys' | 'write'; readonly endpoints: readonly string[] }
   /** A bare grpc-js client of the unary method Next; `route`: who tells the version of the routing table, nobody for the echo. */
   | { readonly type: 'unary'; readonly address: string; readonly route: string }
+  /** Many of our own clients, which ask in turns for `frame` neighbouring uids. */
+  | { readonly type: 'crowd'; readonly endpoints: readonly string[]; readonly clientCount: number; readonly frame: number }
   /** A bare Exchange stream to each of two AllocSvrs, with one call a frame. */
   | { readonly type: 'exchange'; readonly home: string; readonly away: string; readonly sectionSize: number }
   /** A bare socket to Redis or the C echo. `isBatched`: calls share frames as they do in our client. */

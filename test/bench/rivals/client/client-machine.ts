@@ -5,7 +5,7 @@ import type { Figures } from '../figures.js';
 import { profiledEnv } from '../profile.js';
 import type { Target } from '../system.js';
 import type { Uids } from '../uids.js';
-import type { ClosedLoad } from './closed-loop.js';
+import type { ClosedLoad, CountedLoad } from './closed-loop.js';
 import type { Answer, Order } from './messages.js';
 import type { OpenFigures, OpenLoad } from './open-loop.js';
 
@@ -34,6 +34,10 @@ export class ClientMachine {
   async closed(target: Target, uids: Uids, load: ClosedLoad): Promise<Figures> {
     const { figures } = await this.#ask({ type: 'closed', target, uids, load }, 'measured');
     return figures;
+  }
+
+  async counted(target: Target, uids: Uids, load: CountedLoad): Promise<void> {
+    await this.#ask({ type: 'counted', target, uids, load }, 'counted');
   }
 
   async open(target: Target, uids: Uids, load: OpenLoad): Promise<OpenFigures> {

@@ -73,6 +73,20 @@ export async function closedLoop(driver: Driver, draw: () => number, load: Close
   };
 }
 
+export interface CountedLoad {
+  readonly callers: number;
+  readonly callCount: number;
+}
+
+/** Makes a fixed number of calls, however long they take. Rejects with the first failure. */
+export async function countedLoop(driver: Driver, draw: () => number, { callers, callCount }: CountedLoad): Promise<void> {
+  let leftCount = callCount;
+  const caller = async (): Promise<void> => {
+    while (leftCount-- > 0) await driver.call(draw);
+  };
+  await Promise.all(Array.from({ length: callers }, caller));
+}
+
 interface Reading {
   readonly atMs: number;
   readonly serverUs: number;

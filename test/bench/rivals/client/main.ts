@@ -3,7 +3,8 @@ import { show } from '../../../../src/base/errors.js';
 import { quietGrpc } from '../../../../src/rpc/transport.js';
 import type { Target } from '../system.js';
 import { drawerOf } from '../uids.js';
-import { closedLoop } from './closed-loop.js';
+import { closedLoop, countedLoop } from './closed-loop.js';
+import { openCrowd } from './crowd-driver.js';
 import type { Driver } from './driver.js';
 import { openEtcd } from './etcd-driver.js';
 import { openExchange } from './exchange-driver.js';
@@ -26,6 +27,11 @@ async function carryOut(order: Order): Promise<Answer> {
       const { target, uids, load } = order;
       const draw = drawerOf(uids);
       return { type: 'measured', figures: await closedLoop(await driverTo(target, draw), draw, load) };
+    }
+    case 'counted': {
+      const draw = drawerOf(order.uids);
+      await countedLoop(await driverTo(order.target, draw), draw, order.load);
+      return { type: 'counted' };
     }
     case 'open': {
       const { target, uids, load } = order;
@@ -58,6 +64,8 @@ function open(target: Target, draw: () => number): Driver | Promise<Driver> {
       return openNobody();
     case 'seqsvr':
       return openSeqsvr(target);
+    case 'crowd':
+      return openCrowd(target);
     case 'keys':
       return openKeys(target);
     case 'write':

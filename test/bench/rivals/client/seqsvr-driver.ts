@@ -29,6 +29,6 @@ export async function openWrite({ endpoints }: { readonly endpoints: readonly st
   return { opsPerCall: 1, call: (draw) => client.uid(draw()).write(() => undefined), close: () => client.close() };
 }
 
-function throwFirstError(items: readonly (bigint | Error)[]): void {
+export function throwFirstError(items: readonly (bigint | Error)[]): void {
   for (const item of items) if (typeof item !== 'bigint') throw item;
 }

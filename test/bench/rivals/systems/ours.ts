@@ -80,6 +80,10 @@ export class OurCluster {
     return [...this.#cluster.pids.keys()];
   }
 
+  get allocPids(): readonly number[] {
+    return this.#cluster.allocNames.map((name) => this.#cluster.pidOf(name));
+  }
+
   get allocPid(): number {
     return this.#cluster.pidOf('alloc-1');
   }
