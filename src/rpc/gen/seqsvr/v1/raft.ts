@@ -192,11 +192,11 @@ export interface MemberTable {
     | Version
     | undefined;
   /** All voters and learners. */
-  members: MemberTable_Row[];
+  members: MemberRow[];
 }
 
-/** One member. */
-export interface MemberTable_Row {
+/** One member in a MemberTable. */
+export interface MemberRow {
   /** Its Raft id. Never 0. */
   id: number;
   /** The name that its certificate must have. */
@@ -1160,7 +1160,7 @@ export const MemberTable: MessageFns<MemberTable> = {
       Version.encode(message.version, writer.uint32(10).fork()).join();
     }
     for (const v of message.members) {
-      MemberTable_Row.encode(v!, writer.uint32(18).fork()).join();
+      MemberRow.encode(v!, writer.uint32(18).fork()).join();
     }
     return writer;
   },
@@ -1191,7 +1191,7 @@ export const MemberTable: MessageFns<MemberTable> = {
               break;
             }
 
-            message.members.push(MemberTable_Row.decode(reader, reader.uint32()));
+            message.members.push(MemberRow.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -1207,12 +1207,12 @@ export const MemberTable: MessageFns<MemberTable> = {
   },
 };
 
-function createBaseMemberTable_Row(): MemberTable_Row {
+function createBaseMemberRow(): MemberRow {
   return { id: 0, name: "", nodeUuid: "", peerAddress: "" };
 }
 
-export const MemberTable_Row: MessageFns<MemberTable_Row> = {
-  encode(message: MemberTable_Row, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const MemberRow: MessageFns<MemberRow> = {
+  encode(message: MemberRow, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.id !== 0) {
       writer.uint32(8).uint32(message.id);
     }
@@ -1228,7 +1228,7 @@ export const MemberTable_Row: MessageFns<MemberTable_Row> = {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): MemberTable_Row {
+  decode(input: BinaryReader | Uint8Array, length?: number): MemberRow {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1237,7 +1237,7 @@ export const MemberTable_Row: MessageFns<MemberTable_Row> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseMemberTable_Row();
+      const message = createBaseMemberRow();
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
