@@ -20,8 +20,8 @@ import { measureTools } from './tools.js';
 import { measureWire } from './wire/latency.js';
 import { measureWorkerHost, WORKER_COUNTS } from './workers.js';
 
-/** So much of a measurement's time everything runs before the first round: what is measured is compiled code, of all systems. */
-const HEAT_UP_SHARE = 1 / 3;
+/** Each cell runs once before the rounds to get its code compiled. Unary calls are few, so they need longer. */
+const UNARY_HEAT_UP_FACTOR = 3;
 /** These parts do not use the cluster of the rounds. */
 const OWN_CLUSTERS: readonly Part[] = ['memory', 'workers', 'open', 'growth', 'tools'];
 /** No goal rests on the workers, so they get fewer rounds. */
@@ -136,13 +136,14 @@ class Run {
   async #loads(client: ClientMachine, { ours, rivals }: { readonly ours: OurCluster; readonly rivals: Rivals }): Promise<void> {
     const { options } = this.#stage;
     const cells = await cellsOf({ options, ours, client, rivals });
-    for (const cell of cells) await this.#tried(cell.name, () => cell.run(options.seconds * HEAT_UP_SHARE));
-    if (options.parts.has('scale')) await this.#tried('opening sections', () => openSections(ours, client));
-    for (let round = 0; round < options.rounds; round += 1) {
-      await this.#round(cells, round);
-      if (options.parts.has('scale')) await this.#scale(ours, client, round);
-    }
+    for (const cell of cells) await this.#tried(cell.name, () => cell.run(options.seconds * (cell.work === 'unary' ? UNARY_HEAT_UP_FACTOR : 1)));
+    for (let round = 0; round < options.rounds; round += 1) await this.#round(cells, round);
     this.#idle = await measureIdle(ours, options.seconds);
+    // Sections stay open, so this comes last. Otherwise the cells would depend on which parts were chosen.
+    if (options.parts.has('scale')) {
+      await this.#tried('opening sections', () => openSections(ours, client));
+      for (let round = 0; round < options.rounds; round += 1) await this.#scale(ours, client, round);
+    }
     if (!options.isProfiled) return;
     const own = [...cells.filter(({ name }) => name === 'ours'), ...(options.parts.has('scale') ? sectionCells(ours, client) : [])];
     await this.#profile(own, { AllocSvr: ours.allocPid, client: client.pid });

@@ -1,4 +1,4 @@
-import { BinaryReader } from '@bufbuild/protobuf/wire';
+import { BinaryReader, WireType } from '@bufbuild/protobuf/wire';
 
 const GRPC_HEADER_BYTES = 5;
 /** A frame for the echo is as large as ours: this much for HTTP/2, gRPC and the frame's own fields, then the uids. */
@@ -8,8 +8,8 @@ const PREFACE_BYTES = 24;
 const HTTP2_HEADER_BYTES = 9;
 const TYPE_DATA = 0;
 const FLAG_PADDED = 8;
-/** The protobuf tags of `id`, `OpsFrame.uids` and `OpsReply.seqs`. */
-const TAGS = { id: 8, request: 50, answer: 42 };
+/** The field numbers of `id`, `OpsFrame.uids` and `OpsReply.seqs`. */
+const FIELDS = { id: 1, request: 6, answer: 5 };
 /** INCR is an array of two bulk strings, and its answer is an integer. */
 const REDIS_LINES = { request: 5, answer: 1 };
 const LINE_FEED = 10;
@@ -26,10 +26,10 @@ export const exchangeProtocol: Protocol = (side, onMessage) => {
       const reader = new BinaryReader(message);
       let [id, opCount] = [0, 0];
       while (reader.pos < reader.len) {
-        const tag = reader.uint32();
-        if (tag === TAGS.id) id = reader.uint32();
-        else if (tag === TAGS[side]) opCount += reader.bytes().length / OP_BYTES;
-        else reader.skip(tag & 7);
+        const [field, type] = reader.tag();
+        if (field === FIELDS.id && type === WireType.Varint) id = reader.uint32();
+        else if (field === FIELDS[side] && type === WireType.LengthDelimited) opCount += reader.bytes().length / OP_BYTES;
+        else reader.skip(type);
       }
       if (opCount > 0) onMessage(`${stream}/${id}`, opCount);
     });
