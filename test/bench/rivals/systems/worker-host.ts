@@ -67,7 +67,8 @@ export class WorkerHost {
   }
 
   async #isShared(): Promise<true | undefined> {
-    const statuses = await Promise.all(this.#workerNames.map((name) => this.#cluster.allocStatus(name)));
-    return statuses.every(({ sectionCount }) => sectionCount === SECTIONS / this.workers) || undefined;
+    const shares = await Promise.all(this.#workerNames.map((name) => this.#cluster.sectionsOf(name, name)));
+    // The sections of keys follow those of uids, and carry no load here.
+    return shares.every((share) => share.filter((section) => section < SECTIONS).length === SECTIONS / this.workers) || undefined;
   }
 }
