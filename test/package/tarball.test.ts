@@ -1,6 +1,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect } from 'chai';
+import { runListingScripts } from '../cli/loaded-scripts.js';
 import { projectRoot } from '../project-root.js';
 import { installation, type Installation } from './installation.js';
 import { run, strangerFolder } from './project.js';
@@ -97,6 +98,13 @@ describe('the package, as npm pack makes it', function () {
     const { code, out, talk } = await stranger.run('seqctl', ['seq', 'next', '9000', '-o', 'json', '--endpoints', stranger.address]);
     expect(code, talk).to.equal(0);
     expect(JSON.parse(out).seq).to.equal('1');
+  });
+
+  it('runs version and seq from their bundles', async () => {
+    const program = join(stranger.folder, 'node_modules', 'seqsvr', 'bin', 'seqctl');
+    for (const line of ['version', 'seq --help', `seq next 9002 --endpoints ${stranger.address}`]) {
+      expect(await runListingScripts(program, line), line).to.include({ code: 0, talk: '', isBundled: true });
+    }
   });
 
   it('says in a new terminal what works in any folder', async () => {
