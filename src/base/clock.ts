@@ -1,5 +1,6 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { uptime } from 'node:os';
+import { performance } from 'node:perf_hooks';
 import type { CancelSignal } from './cancellation.js';
 import { hasCode } from './errors.js';
 import { withoutContext } from './tracing.js';

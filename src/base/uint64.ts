@@ -5,14 +5,18 @@ export interface Uint64Parts {
   readonly high: number;
 }
 
-const TWO_32 = 2 ** 32;
-/** With a high part below this, the value is below 2^53 and so exact as a number. */
-const EXACT_HIGH_MAX = 2 ** 21;
+/** Two views of one value. V8 inlines their accesses, whereas BigInt() and Number() call into its runtime. */
+const WHOLE = BigUint64Array.of(1n);
+const PARTS = new Uint32Array(WHOLE.buffer);
+/** The indexes of the parts depend on the machine's byte order. */
+const LOW = PARTS.indexOf(1);
+const HIGH = 1 - LOW;
 
-/** Joins the parts. Creating a bigint is expensive, so this creates as few as possible. */
+/** Joins two parts in [0, 2^32). */
 export function toBigInt(low: number, high: number): bigint {
-  if (high === 0) return BigInt(low);
-  return high < EXACT_HIGH_MAX ? BigInt(high * TWO_32 + low) : (BigInt(high) << 32n) | BigInt(low);
+  PARTS[LOW] = low;
+  PARTS[HIGH] = high;
+  return WHOLE[0] ?? 0n;
 }
 
 /** True if the first unsigned 64-bit value is greater than the second. */
@@ -21,9 +25,11 @@ export function isAbove(low: number, high: number, otherLow: number, otherHigh: 
 }
 
 export function lowOf(value: bigint): number {
-  return value <= 0xffff_ffffn ? Number(value) : Number(value & 0xffff_ffffn);
+  WHOLE[0] = value;
+  return PARTS[LOW] ?? 0;
 }
 
 export function highOf(value: bigint): number {
-  return value <= 0xffff_ffffn ? 0 : Number(value >> 32n);
+  WHOLE[0] = value;
+  return PARTS[HIGH] ?? 0;
 }

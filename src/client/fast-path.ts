@@ -3,7 +3,6 @@ import { toBigInt, highOf, lowOf } from '../base/uint64.js';
 import { type Seq, UID_MAX } from '../model/ids.js';
 import type { RoutingTable } from '../model/routing.js';
 import { type CallMethod, methodOf } from './metrics.js';
-import { pushTo } from './next-many.js';
 import { NEXT_MANY_UIDS_MAX } from './options.js';
 import type { SetConnection } from './routing/set.js';
 import type { Target } from './routing/table.js';
@@ -43,6 +42,8 @@ export class FastPath {
   readonly #host: FastPathHost;
   /** The streams to the AllocSvrs of `#table`, in the table's order. */
   #streams: OperationStream[] = [];
+  /** The streams for keys, which are created on first use. */
+  #keyStreams: OperationStream[] = [];
   #table: RoutingTable | undefined;
 
   constructor(host: FastPathHost) {
@@ -62,28 +63,40 @@ export class FastPath {
   /** Returns `undefined` if any of the uids needs the slow path. */
   nextMany(uids: readonly unknown[]): Promise<(bigint | SeqError)[]> | undefined {
     if (!Array.isArray(uids) || uids.length === 0 || uids.length > NEXT_MANY_UIDS_MAX) return undefined;
-    const words = new Uint32Array(uids.length * 2);
-    let first: OperationStream | undefined;
-    let indexesByStream: Map<OperationStream, number[]> | undefined;
+    // A plain array is much cheaper to create than a typed one.
+    // oxlint-disable-next-line unicorn/no-new-array -- Array.from() would cost more than the operations.
+    const words = new Array<number>(uids.length * 2);
+    const { cache } = this.#host.home;
+    let first = -1;
+    let indexesByAlloc: number[][] | undefined;
     for (let index = 0; index < uids.length; index++) {
       const uid: unknown = uids[index];
       const high = highHalfOf(uid);
       if (high < 0) return undefined;
       const low = lowHalfOf(uid);
-      const stream = this.#streamFor(low, high);
-      if (stream === undefined) return undefined;
+      const alloc = cache.allocAt(low, high);
+      if (alloc < 0) return undefined;
       words[index * 2] = low;
       words[index * 2 + 1] = high;
-      first ??= stream;
-      if (stream !== first) indexesByStream ??= new Map([[first, Array.from({ length: index }, (_, at) => at)]]);
-      if (indexesByStream !== undefined) pushTo(indexesByStream, stream, index);
+      if (index === 0) first = alloc;
+      if (alloc !== first && indexesByAlloc === undefined) {
+        indexesByAlloc = [];
+        indexesByAlloc[first] = Array.from({ length: index }, (_, at) => at);
+      }
+      if (indexesByAlloc !== undefined) (indexesByAlloc[alloc] ??= []).push(index);
     }
-    if (first === undefined || !this.#host.begin()) return undefined;
-    const stream = first;
+    return this.#sendBatch(words, first, indexesByAlloc);
+  }
+
+  /** `first` is the owner of the first uid. Without `indexesByAlloc`, which has holes, it owns all. */
+  #sendBatch(words: readonly number[], first: number, indexesByAlloc: readonly number[][] | undefined): Promise<(bigint | SeqError)[]> | undefined {
+    const stream = this.#streamTo(first);
+    if (stream === undefined || !this.#host.begin()) return undefined;
+    const streams = this.#streams;
     return new Promise((resolve, reject) => {
       const batch = new FastBatch(words, { host: this.#host, startedMs: stream.turnMs(), resolve, reject });
-      if (indexesByStream === undefined) stream.send(new BatchPart(batch, undefined));
-      else for (const [each, indexes] of indexesByStream) each.send(new BatchPart(batch, indexes));
+      if (indexesByAlloc === undefined) stream.send(new BatchPart(batch, undefined));
+      else indexesByAlloc.forEach((indexes, alloc) => streams[alloc]?.send(new BatchPart(batch, indexes)));
     });
   }
 
@@ -104,21 +117,31 @@ export class FastPath {
 
   #keyStreamFor(slot: number, version: number): OperationStream | undefined {
     const { cache, attempts } = this.#host.home;
-    const address = cache.ownerOfSlot(slot, version)?.alloc?.address;
-    return address === undefined ? undefined : attempts.streamTo(address, false, true);
+    const { table } = cache;
+    const alloc = cache.allocOf(cache.sectionOfSlot(slot, version));
+    const owner = alloc < 0 ? undefined : table?.allocs[alloc];
+    if (table === undefined || owner === undefined) return undefined;
+    if (table !== this.#table) this.#adopt(table);
+    return (this.#keyStreams[alloc] ??= attempts.streamTo(owner.address, false, true));
   }
 
   /** Returns the stream to the uid's owner, or `undefined` if the home set has no known owner for it. */
   #streamFor(low: number, high: number): OperationStream | undefined {
-    const { cache, attempts } = this.#host.home;
-    const { table } = cache;
-    const alloc = cache.allocAt(low, high);
+    return this.#streamTo(this.#host.home.cache.allocAt(low, high));
+  }
+
+  /** `alloc` is an index into the AllocSvrs of the newest table, or -1. */
+  #streamTo(alloc: number): OperationStream | undefined {
+    const { table } = this.#host.home.cache;
     if (alloc < 0 || table === undefined) return undefined;
-    if (table !== this.#table) {
-      this.#table = table;
-      this.#streams = table.allocs.map(({ address }) => attempts.streamTo(address, false));
-    }
+    if (table !== this.#table) this.#adopt(table);
     return this.#streams[alloc];
+  }
+
+  #adopt(table: RoutingTable): void {
+    this.#table = table;
+    this.#keyStreams = [];
+    this.#streams = table.allocs.map(({ address }) => this.#host.home.attempts.streamTo(address, false));
   }
 }
 
@@ -236,18 +259,20 @@ class FastOp<Value> implements Ops {
 
 /** Collects the results of a `nextMany` from all of its parts. */
 class FastBatch {
-  readonly words: Uint32Array;
+  readonly words: readonly number[];
   readonly deadlineMs: number;
   readonly #call: Call<(bigint | SeqError)[]>;
-  readonly #items: (Seq | SeqError)[] = [];
+  readonly #items: (Seq | SeqError)[];
   #pendingCount: number;
   #failedCount = 0;
 
-  constructor(words: Uint32Array, call: Call<(bigint | SeqError)[]>) {
+  constructor(words: readonly number[], call: Call<(bigint | SeqError)[]>) {
     this.words = words;
     this.deadlineMs = call.startedMs + call.host.timeoutMs;
     this.#call = call;
     this.#pendingCount = words.length / 2;
+    // oxlint-disable-next-line unicorn/no-new-array -- Array.from() would cost more than the operations.
+    this.#items = new Array<Seq | SeqError>(this.#pendingCount);
   }
 
   answered(index: number, low: number, high: number): void {
@@ -280,7 +305,7 @@ class BatchPart implements Ops {
   readonly isDone = false;
   readonly deadlineMs: number;
   readonly #batch: FastBatch;
-  readonly #words: Uint32Array;
+  readonly #words: readonly number[];
   readonly #indexes: readonly number[] | undefined;
 
   constructor(batch: FastBatch, indexes: readonly number[] | undefined) {
@@ -322,6 +347,10 @@ class BatchPart implements Ops {
 
 /** Returns the upper 32 bits of a uid, or -1 if the value needs the full validation of parseUid(). */
 function highHalfOf(uid: unknown): number {
+  return typeof uid === 'number' && uid >>> 0 === uid ? 0 : highHalfOfAny(uid);
+}
+
+function highHalfOfAny(uid: unknown): number {
   if (typeof uid === 'number') return Number.isSafeInteger(uid) && uid >= 0 ? Math.floor(uid / TWO_32) : -1;
   if (typeof uid === 'bigint') return uid >= 0n && uid <= UID_MAX ? highOf(uid) : -1;
   if (typeof uid === 'string') return uid.length <= DIGITS_MAX && /^\d+$/.test(uid) ? Math.floor(Number(uid) / TWO_32) : -1;
@@ -330,5 +359,5 @@ function highHalfOf(uid: unknown): number {
 
 /** Returns the lower 32 bits of a uid that highHalfOf() has accepted. */
 function lowHalfOf(uid: unknown): number {
-  return typeof uid === 'bigint' ? lowOf(uid) : Number(uid) % TWO_32;
+  return typeof uid === 'bigint' ? lowOf(uid) : Number(uid) >>> 0;
 }

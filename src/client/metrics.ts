@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import type { ErrorCode, SeqError } from '../base/errors.js';
 import { DURATION_BUCKETS } from '../base/histogram.js';
 
@@ -38,8 +39,8 @@ export class ClientStats {
   violationCount = 0;
 
   of(method: CallMethod): CallCounts {
-    const counts = this.#methods.get(method) ?? new CallCounts();
-    this.#methods.set(method, counts);
+    const counts = this.#methods.get(method);
+    assert(counts !== undefined, 'every method has its counts');
     return counts;
   }
 

@@ -1,5 +1,5 @@
 import { toBigInt, isAbove } from '../base/uint64.js';
-import type { Answer } from './transport/frame.js';
+import type { Answer, PlainAnswers } from './transport/frame.js';
 
 /** A sampled uid is evicted after this many consecutive answers for other uids in its bucket. */
 export const EVICT_AFTER_MISSES = 10_000;
@@ -64,22 +64,35 @@ export class OrderChecker {
 
   /** Checks an allocation. A rejected answer is checked too, because its numbers were allocated all the same. */
   check(answer: Answer, endpoint: string, isAccepted: boolean): void {
-    const { uidLow, uidHigh } = answer;
-    const bucket = ((hashUid(uidLow, uidHigh) >>> 16) * this.#uidCount) >>> 16;
+    const sample = this.#sampleOf(answer.uidLow, answer.uidHigh);
+    if (sample === undefined) return;
+    const conflict = sample.findConflict(answer);
+    if (conflict !== undefined) this.#onViolation({ ...counterOf(answer), ...givenBy(answer, endpoint), earlier: conflict.given });
+    if (isAccepted) sample.record(answer, endpoint, ++this.#returnCount);
+  }
+
+  /** Checks the accepted answers of a whole frame. */
+  checkAll({ opCount, uids, answerAt }: PlainAnswers, endpoint: string): void {
+    for (let index = 0; index < opCount; index++) {
+      if (this.#sampleOf(uids[2 * index] ?? 0, uids[2 * index + 1] ?? 0) !== undefined) this.check(answerAt(index), endpoint, true);
+    }
+  }
+
+  /** Counts a hit or a miss of the uid's bucket. Returns `undefined` if another uid keeps the bucket. */
+  #sampleOf(uidLow: number, uidHigh: number): SampledUid | undefined {
+    const bucket = Math.imul(hashUid(uidLow, uidHigh) >>> 16, this.#uidCount) >>> 16;
     let sample = this.#samples[bucket];
     if (sample === undefined || this.#uids[bucket * 2] !== uidLow || this.#uids[bucket * 2 + 1] !== uidHigh) {
       const missCount = (this.#missCounts[bucket] ?? 0) + 1;
       this.#missCounts[bucket] = missCount;
-      if (sample !== undefined && missCount <= EVICT_AFTER_MISSES) return;
+      if (sample !== undefined && missCount <= EVICT_AFTER_MISSES) return undefined;
       this.#uids[bucket * 2] = uidLow;
       this.#uids[bucket * 2 + 1] = uidHigh;
       sample = new SampledUid();
       this.#samples[bucket] = sample;
     }
     this.#missCounts[bucket] = 0;
-    const conflict = sample.findConflict(answer);
-    if (conflict !== undefined) this.#onViolation({ ...counterOf(answer), ...givenBy(answer, endpoint), earlier: conflict.given });
-    if (isAccepted) sample.record(answer, endpoint, ++this.#returnCount);
+    return sample;
   }
 }
 

@@ -130,7 +130,11 @@ export function encodeKey(value: unknown): Buffer {
 export function writeText(text: string, target: Buffer, from: number): number {
   let to = from;
   // For short ASCII text, this loop is cheaper than a call into Node's encoder.
-  if (text.length <= SHORT_TEXT_MAX) for (let at = 0; at < text.length && text.charCodeAt(at) < 0x80; at++) target[to++] = text.charCodeAt(at);
+  for (let at = 0, end = text.length <= SHORT_TEXT_MAX ? text.length : 0; at < end; at++) {
+    const unit = text.charCodeAt(at);
+    if (unit >= 0x80) break;
+    target[to++] = unit;
+  }
   if (to - from < text.length) {
     target.write(text, from);
     to = from + Buffer.byteLength(text);
@@ -191,7 +195,7 @@ export function locateKey(layout: SectionLayout, key: Uint8Array): KeyLocation {
 
 /** Hashes the key in [from, to) to a slot in [0, slotCount). It neither validates the key nor allocates. */
 export function keySlotOf({ secret, slotCount }: KeySlots, bytes: Uint8Array, from = 0, to = bytes.length): number {
-  return (sipHashLow(secret, bytes, from, to) >>> 0) % slotCount;
+  return ((sipHashLow(secret, bytes, from, to) >>> 0) % (slotCount >>> 0)) | 0;
 }
 
 /**
@@ -215,22 +219,37 @@ export function sipHashLow(secret: Uint8Array, bytes: Uint8Array, from: number, 
     low3 ^= blockLow;
     high3 ^= blockHigh;
     if (at > lastBlock) low2 ^= 0xff;
-    // A SipRound is two half-rounds that differ in their rotations, with words 0 and 2 swapped after each.
-    for (let half = at > lastBlock ? 8 : 4; half > 0; half -= 1) {
-      const by1 = 13 + 4 * (half & 1);
-      const by3 = 16 + 5 * (half & 1);
-      const low01 = (low0 + low1) | 0;
-      const high01 = (high0 + high1 + (((low0 & low1) | ((low0 | low1) & ~low01)) >>> 31)) | 0;
-      low0 = (low2 + low3) | 0;
-      high0 = (high2 + high3 + (((low2 & low3) | ((low2 | low3) & ~low0)) >>> 31)) | 0;
-      const rotated1 = (low1 << by1) | (high1 >>> (32 - by1));
-      high1 = ((high1 << by1) | (low1 >>> (32 - by1))) ^ high01;
-      low1 = rotated1 ^ low01;
-      const rotated3 = (low3 << by3) | (high3 >>> (32 - by3));
-      high3 = ((high3 << by3) | (low3 >>> (32 - by3))) ^ high0;
-      low3 = rotated3 ^ low0;
-      low2 = high01;
-      high2 = low01;
+    for (let round = at > lastBlock ? 4 : 2, word = 0; round > 0; round -= 1) {
+      word = (low0 + low1) | 0;
+      high0 = (high0 + high1 + Number(word >>> 0 < low0 >>> 0)) | 0;
+      low0 = word;
+      word = (low1 << 13) | (high1 >>> 19);
+      high1 = ((high1 << 13) | (low1 >>> 19)) ^ high0;
+      low1 = word ^ low0;
+      word = (low2 + low3) | 0;
+      high2 = (high2 + high3 + Number(word >>> 0 < low2 >>> 0)) | 0;
+      low2 = word;
+      word = (low3 << 16) | (high3 >>> 16);
+      high3 = ((high3 << 16) | (low3 >>> 16)) ^ high2;
+      low3 = word ^ low2;
+      word = low0;
+      low0 = high0;
+      high0 = word;
+      word = (low2 + low1) | 0;
+      high2 = (high2 + high1 + Number(word >>> 0 < low2 >>> 0)) | 0;
+      low2 = word;
+      word = (low1 << 17) | (high1 >>> 15);
+      high1 = ((high1 << 17) | (low1 >>> 15)) ^ high2;
+      low1 = word ^ low2;
+      word = (low0 + low3) | 0;
+      high0 = (high0 + high3 + Number(word >>> 0 < low0 >>> 0)) | 0;
+      low0 = word;
+      word = (low3 << 21) | (high3 >>> 11);
+      high3 = ((high3 << 21) | (low3 >>> 11)) ^ high0;
+      low3 = word ^ low0;
+      word = low2;
+      low2 = high2;
+      high2 = word;
     }
     low0 ^= blockLow;
     high0 ^= blockHigh;

@@ -32,3 +32,5 @@ export const RAISES_PER_REQUEST_MAX = 10_000;
 export const LOADS_MAX = 1_000;
 /** Maximum section ranges in one Release. */
 export const RELEASES_PER_REQUEST_MAX = 50_000;
+/** Maximum size of a response. */
+export const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;

@@ -61,8 +61,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('number-below-the-floor-believed', {
     rule: 'H6: no number at or below one that was seen is believed',
     file: 'client/routing/reply-validator.ts',
-    from: 'if (!isCurrent || !isAbove) {',
-    to: 'if (!isCurrent) {',
+    from: 'if (!isCurrent || !isAboveFloor)',
+    to: 'if (!isCurrent)',
     test: ['client/transport/attempt.test.ts', 'is above every number that is believed'],
   }),
   mutant('range-past-the-end', {
@@ -121,11 +121,53 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     to: ': String(target)',
     test: ['daemon/tracing.test.ts', 'name a uid by its hash alone'],
   }),
+  mutant('whole-frame-below-the-floor', {
+    rule: 'H6: no number at or below one that was seen is believed',
+    file: 'client/routing/reply-validator.ts',
+    from: '!isAbove(seqs[at] ?? 0, high, floors[at] ?? 0, floors[at + 1] ?? 0)',
+    to: 'false',
+    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+  }),
+  mutant('whole-frame-past-the-end', {
+    rule: 'a number is below 2^63',
+    file: 'client/routing/reply-validator.ts',
+    from: 'if (high >= SEQ_HIGH_LIMIT ||',
+    to: 'if (',
+    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+  }),
+  mutant('whole-frame-of-a-former-owner', {
+    rule: 'every answer is checked against its own epoch',
+    file: 'client/routing/reply-validator.ts',
+    from: 'epochAt(reply, at >> 1)',
+    to: 'epochAt(reply, 0)',
+    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+  }),
+  mutant('whole-frame-not-remembered', {
+    rule: 'every accepted number becomes a floor',
+    file: 'client/routing/reply-validator.ts',
+    from: 'watermarks.recordAll(answers);',
+    to: '',
+    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+  }),
+  mutant('whole-frame-order-unchecked', {
+    rule: 'every accepted number reaches the order checker',
+    file: 'client/routing/reply-validator.ts',
+    from: 'orderChecker?.checkAll(answers, address);',
+    to: '',
+    test: ['client/transport/frame.test.ts', 'as it would one by one'],
+  }),
+  mutant('whole-frame-key-epoch-unchecked', {
+    rule: 'a key is checked against the epoch of its section',
+    file: 'client/routing/reply-validator.ts',
+    from: 'cache.sectionOfSlot(uids[at] ?? 0, uids[at + 1] ?? 0)',
+    to: '-1',
+    test: ['client/counter.test.ts', 'rejects an answer from an earlier epoch'],
+  }),
   mutant('floor-not-sent', {
     rule: 'H6: a client sends the highest number that it saw for the uid',
     file: 'client/transport/frame.ts',
-    from: 'this.floorCount += 1;',
-    to: '',
+    from: 'this.floorCount++',
+    to: 'this.floorCount',
     test: ['client/transport/attempt.test.ts', 'goes with every call as its floor: the highest number of that very uid'],
   }),
   mutant('answered-twice', {
@@ -145,8 +187,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('unreadable-error-loses-a-call', {
     rule: 'whoever waits is told, also when the answer is an error that cannot be read',
     file: 'client/transport/frame.ts',
-    from: 'const refusal = detail === undefined ? undefined : validator.refusal(detail); this.#waiters[index] = undefined;',
-    to: 'this.#waiters[index] = undefined; const refusal = detail === undefined ? undefined : validator.refusal(detail);',
+    from: 'const refusal = detail === undefined',
+    to: 'this.#waiters[index] = undefined; const refusal = detail === undefined',
     test: ['client/transport/stream.test.ts', 'gives a stream up with an error in it that cannot be read, and tells whoever waits'],
   }),
   mutant('answers-for-one-place-less', {
@@ -170,8 +212,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('late-reply-of-a-former-stream', {
     rule: 'a late reply never satisfies another call: a stream that was given up is not heard any more',
     file: 'client/transport/stream.ts',
-    from: 'if (isInUse()) this.#replies.run(() => isInUse() && this.#onReply(reply));',
-    to: 'this.#replies.run(() => this.#onReply(reply));',
+    from: 'isInUse() && this.#replies.run(() => isInUse() && this.#onReply(reply))',
+    to: 'this.#replies.run(() => this.#onReply(reply))',
     test: ['client/transport/stream.test.ts', 'drops a late answer of a stream that was given up'],
   }),
   mutant('frame-of-nobody', {

@@ -6,7 +6,7 @@ import { projectRoot } from '../project-root.js';
 /** The grpc-js of a fixture says that it is this. */
 export const UNKNOWN_VERSION = '1.99.0';
 /** What src/rpc/server/grpc-internals.ts needs of grpc-js beyond what is documented. */
-const INTERNALS = /(?<!-)\b(?:http2Servers|onStreamOpened|incomingEncoding|decoder)\b/g;
+const INTERNALS = /(?<!-)\b(?:http2Servers|onStreamOpened|incomingEncoding|decoder|underlyingCalls)\b/g;
 const GRPC = join('node_modules', '@grpc', 'grpc-js');
 /** What no run needs of a build: types, maps, and the notes of the compiler. */
 const LEFT_OUT = /\.d\.ts$|\.map$|[\\/]\.[^\\/]+$/;

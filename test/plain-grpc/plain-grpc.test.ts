@@ -14,6 +14,7 @@ import { UnknownGrpcFixture, UNKNOWN_VERSION } from './fixture.js';
 const SUITES = [
   'rpc/server/server',
   'rpc/client/channel',
+  'rpc/message-stream',
   'rpc/auth/tls',
   'rpc/server/unary-call',
   'alloc/server',
@@ -31,6 +32,7 @@ const SUITES = [
 ].map((name) => join('dist', 'test', 'unit', `${name}.test.js`));
 /** Tests of what only the internals of grpc-js give, and of words that are its own. */
 const LEFT_OUT = [
+  'bypasses grpc-js',
   // A connection ends without notice.
   'when the certificate of the server has expired',
   'once what is under way has been answered, but waits for it no longer than it must',

@@ -5,8 +5,9 @@ import type { FairQueue } from '../../base/scheduler.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
-import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
+import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
+import { type MessageStream, serverMessages } from '../../rpc/message-stream.js';
 import type { Handlers } from '../../rpc/server/service.js';
 import { type AllocNode, refusalOf } from '../node.js';
 import type { Confirmed, WaitContext } from '../types.js';
@@ -84,7 +85,8 @@ interface FrameState {
  */
 export class ExchangeStream {
   readonly #options: ExchangeStreamOptions;
-  readonly #stream: OpsServerStream;
+  readonly #call: OpsServerStream;
+  readonly #stream: MessageStream;
   /** Frames that are not fully answered, by id. */
   readonly #pending = new Map<number, FrameState>();
   /** The newest table version sent on this stream. Frames already in flight must not cause it to be sent again. */
@@ -100,16 +102,19 @@ export class ExchangeStream {
   /** Cancels the cooldown timer. `undefined` unless the stream is in a cooldown. */
   #cancelCooldown: (() => void) | undefined;
 
-  constructor(stream: OpsServerStream, options: ExchangeStreamOptions) {
-    this.#stream = stream;
+  constructor(call: OpsServerStream, options: ExchangeStreamOptions) {
+    this.#call = call;
     this.#options = options;
     options.stats.streamCount += 1;
     const tracing = Tracing.find();
-    stream.on('data', (frame: OpsFrame | SeqError) => (tracing === undefined ? this.#onFrame(frame) : this.#onTracedFrame(frame, tracing)));
-    stream.on('drain', () => this.#onDrain());
-    stream.on('end', () => this.#onEnd());
-    stream.on('cancelled', () => this.#markClosed());
-    stream.on('close', () => this.#markClosed());
+    this.#stream = serverMessages(call, {
+      decode: exchangeCall.requestDeserialize,
+      onMessage: (frame) => (tracing === undefined ? this.#onFrame(frame) : this.#onTracedFrame(frame, tracing)),
+      onDrain: () => this.#onDrain(),
+      onEnd: () => this.#onEnd(),
+    });
+    call.on('cancelled', () => this.#markClosed());
+    call.on('close', () => this.#markClosed());
   }
 
   get underWay(): UnderWay {
@@ -121,7 +126,9 @@ export class ExchangeStream {
   refuse(error: unknown): void {
     if (this.#isClosed) return;
     this.#markClosed();
-    this.#options.handlers.refuse(this.#stream, error);
+    // Frames that have arrived behind this one are not even decoded.
+    this.#stream.pause();
+    this.#options.handlers.refuse(this.#call, error);
   }
 
   /** Serves a frame of a sampled trace inside a span that lasts until its last operation is answered. */
@@ -322,7 +329,7 @@ export class ExchangeStream {
 
   #end(): void {
     this.#markClosed();
-    this.#stream.end();
+    this.#call.end();
   }
 
   #markClosed(): void {

@@ -5,7 +5,7 @@ import { locate, type NumericGeometry, offsetIn, sectionCountOf, toNumericGeomet
 import { parseCount, parseFloor, parseUid, type SectionId, type Slot } from '../../model/ids.js';
 import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
 import { isNewer, type Version } from '../../model/version.js';
-import { encodeOpsReply, OP_KIND, type OperationError, type OpsFrame, RESULT_KIND } from '../../rpc/codec/exchange.js';
+import { encodeOpsReply, MESSAGE_SCRATCH, OP_KIND, type OperationError, type OpsFrame, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import { deltaToWire, tableToWire } from '../../rpc/codec/model.js';
 import { ColumnBuffer, type TextColumn } from '../../rpc/codec/protobuf.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
@@ -32,6 +32,22 @@ const OP_TYPES = new Map<number, 'reserve' | 'settle' | 'stable'>([
 const NONE_WAITING: readonly WaitingOp[] = [];
 const NO_FAILURES = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 0])) as Record<ErrorCode, number>;
 
+// The working columns of the frame that is being served. All servers share them, which is safe because serving and
+// encoding are synchronous. V8 compiles the address and length of a module's constant into the code that uses it.
+const UIDS = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
+const UID_WORDS = UIDS.words;
+/** Negative for an operation that has no section. */
+const SECTIONS = new Int32Array(OPS_PER_FRAME_MAX);
+const SLOTS = new Int32Array(OPS_PER_FRAME_MAX);
+/** Where each operation's counter lies in the memory of its section. */
+const WORD_INDEXES = new Int32Array(OPS_PER_FRAME_MAX);
+// The answers: the index of each one's operation, its number, and its epoch, which is 0 for an error.
+const INDEXES = new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX });
+const INDEX_WORDS = INDEXES.words;
+const SEQS = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
+const SEQ_WORDS = SEQS.words;
+const EPOCHS = new Float64Array(OPS_PER_FRAME_MAX);
+
 interface ServeOptions {
   readonly now: Instant;
   readonly confirmed?: Confirmed | undefined;
@@ -52,9 +68,6 @@ export class FrameServer {
   /** `undefined` until the first frame is served. */
   #grid: NumericGeometry | undefined;
   #pendingCount = 0;
-  /** The section (negative if none) and the slot of each operation. #prefetch() fills them for #serveOperations(). */
-  readonly #sections = new Int32Array(OPS_PER_FRAME_MAX);
-  readonly #slots = new Uint32Array(OPS_PER_FRAME_MAX);
   /** Never read. Writing it keeps V8 from removing the reads in #prefetch(). */
   prefetchSink = 0;
 
@@ -73,8 +86,9 @@ export class FrameServer {
     this.reply.begin();
     // The guard requires a table, and a table implies registration, so the geometry is known.
     this.#grid ??= toNumericGeometry(this.#node.geometry);
-    if (frame.keys === undefined) this.#prefetch(frame, this.#grid, from);
-    else this.#prefetchKeys(frame.keys, from);
+    if (frame.keys === undefined) this.#locateUids(frame, this.#grid, from);
+    else this.#locateKeys(frame.keys, from);
+    this.#prefetch(from, frame.opCount);
     const waiting = this.#serveOperations(frame, { now, confirmed, from });
     this.#pendingCount += waiting.length;
     return waiting;
@@ -121,101 +135,123 @@ export class FrameServer {
     return NONE_WAITING;
   }
 
-  /**
-   * Locates every operation and reads its counter into the CPU cache. With thousands of sections most reads miss the
-   * cache. The CPU overlaps the misses in this tight loop, whereas the main loop would pay for them one at a time.
-   */
-  #prefetch({ opCount, uids }: OpsFrame, grid: NumericGeometry, from: number): void {
+  #locateUids({ opCount, uids }: OpsFrame, grid: NumericGeometry, from: number): void {
     const { uidsPerSection } = grid;
-    const [sections, slots] = [this.#sections, this.#slots];
-    let sink = 0;
+    UIDS.load(uids);
     for (let index = from; index < opCount; index++) {
-      const offset = offsetIn(grid, uids.low(index), uids.high(index));
+      const offset = offsetIn(grid, UID_WORDS[2 * index] ?? 0, UID_WORDS[2 * index + 1] ?? 0);
       const section = Math.floor(offset / uidsPerSection);
-      const slot = offset - section * uidsPerSection;
-      sections[index] = section;
-      slots[index] = slot;
-      const counters = this.#hotCountersAt(section);
-      if (counters !== undefined) sink ^= counters.peek(slot as Slot);
+      SECTIONS[index] = section;
+      SLOTS[index] = offset - section * uidsPerSection;
     }
-    this.prefetchSink ^= sink;
   }
 
-  /** Does for keys what #prefetch() does for uids. All operations from the first invalid key on take the slow path. */
-  #prefetchKeys(keys: TextColumn, from: number): void {
+  /** All operations from the first invalid key on get no section, and so take the slow path. */
+  #locateKeys(keys: TextColumn, from: number): void {
     const { table } = this.#node.routing;
     const keySlots = table && servedKeySlotsOf(table);
-    const [sections, slots] = [this.#sections, this.#slots];
-    sections.fill(-1, from, keys.ends.length);
+    SECTIONS.fill(-1, from, keys.ends.length);
     if (table === undefined || keySlots === undefined) return;
     const firstSection = sectionCountOf(table.geometry);
     const end = firstInvalidKey(keys, from);
     for (let index = from; index < end; index++) {
       const keySlot = keySlotOf(keySlots, keys.bytes, keys.from(index), keys.to(index));
-      sections[index] = firstSection + Math.floor(keySlot / keySlots.slotsPerSection);
-      slots[index] = keySlot % keySlots.slotsPerSection;
+      SECTIONS[index] = firstSection + Math.floor(keySlot / keySlots.slotsPerSection);
+      SLOTS[index] = keySlot % keySlots.slotsPerSection;
     }
-    for (let index = from; index < end; index++)
-      this.prefetchSink ^= this.#hotCountersAt(sections[index] ?? -1)?.peek((slots[index] ?? 0) as Slot) ?? 0;
   }
 
+  /**
+   * Reads the counters into the CPU cache. Each step from a section to its counter may miss the cache. The CPU overlaps
+   * the misses of one step in these short loops, whereas the main loop would pay for them one at a time.
+   */
+  #prefetch(from: number, end: number): void {
+    const hot = this.#hotCounters;
+    let sink = 0;
+    for (let index = from; index < end; index++) sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekHeader() ?? 0;
+    for (let index = from; index < end; index++) WORD_INDEXES[index] = countersAt(hot, SECTIONS[index] ?? -1)?.peekPage(SLOTS[index] ?? 0) ?? 0;
+    for (let index = from; index < end; index++) sink ^= countersAt(hot, SECTIONS[index] ?? -1)?.peekWord(WORD_INDEXES[index] ?? 0) ?? 0;
+    this.prefetchSink ^= sink;
+  }
+
+  /** Alternates between runs of the fast path and single operations of the slow path. */
   #serveOperations(frame: OpsFrame, { now, confirmed, from = 0 }: ServeOptions): readonly WaitingOp[] {
-    const { opCount, counts, floors, kinds } = frame;
-    const { reply } = this;
     const node = this.#node;
-    const [sections, slots] = [this.#sections, this.#slots];
-    const { stamps } = node.stability;
-    const bucket = node.stability.timeline.current;
     let slowPath: SlowPath | undefined;
     let slowCount = 0;
-    let takenCount = 0;
     let index = from;
-    // A cursor over the floors, which are sorted by operation index.
-    let floorAt = 0;
-    let floorIndex = floors === undefined ? opCount : floors.operationAt(0);
-    for (; index < opCount && slowCount < SLOW_OPS_PER_TURN; index++) {
-      while (floorIndex < index) floorIndex = floors?.operationAt(++floorAt) ?? opCount;
-      const count = counts === undefined ? 1 : counts.low(index);
-      const section = (sections[index] ?? -1) as SectionId;
-      const slot = (slots[index] ?? 0) as Slot;
-      const counters = kinds === undefined || kinds.low(index) === OP_KIND.plain ? this.#hotCountersAt(section) : undefined;
-      if (counters !== undefined && count <= FREE_COUNT_MAX && (confirmed === undefined || this.#isConfirmed(confirmed, section))) {
-        const { defaultLow, defaultHigh } = counters;
-        // The result loses precision only when it is far from any 4-byte counter, so the comparison stays correct.
-        const floor =
-          floors === undefined || floorIndex !== index
-            ? NO_FLOOR
-            : (floors.values.high(floorAt) - defaultHigh) * TWO_32 + (floors.values.low(floorAt) - defaultLow);
-        const last = count === 0 ? counters.current(slot, floor) : counters.take(slot, count, floor);
-        if (last >= 0) {
-          takenCount += count;
-          // This is StabilityTracker.stamp(), inlined.
-          if (count > 0) stamps[(Math.imul(section, STAMP_STRIDE) + slot) & STAMP_MASK] = bucket;
-          else if (frame.keys !== undefined) reply.markInexact(index);
-          const low = defaultLow + (count === 0 ? last : last - count + 1);
-          reply.addNumber(index, low, low < TWO_32 ? defaultHigh : defaultHigh + 1, counters.epoch);
-          continue;
-        }
-      }
+    while (index < frame.opCount && slowCount < SLOW_OPS_PER_TURN) {
+      if (isPlain(frame, index)) index = this.#serveFast(frame, index, confirmed);
+      if (index === frame.opCount) break;
+      const section = (SECTIONS[index] ?? -1) as SectionId;
+      const slot = (SLOTS[index] ?? 0) as Slot;
       slowPath ??= new SlowPath({ node, now, confirmed, waitingMax: PENDING_OPS_MAX - this.#pendingCount });
       const outcome = slowPath.serve(index, requestAt(node, frame, index, section < 0 ? undefined : { section, slot }));
       slowCount += outcome !== undefined && 'type' in outcome ? STABILITY_OP_COST : 1;
-      if (outcome !== undefined) reply.add(index, outcome, node.table?.version);
+      if (outcome !== undefined) this.reply.add(index, outcome, node.table?.version);
+      index += 1;
     }
     this.stoppedAt = index;
-    node.handedOutCount += takenCount;
     return slowPath?.waiting ?? NONE_WAITING;
   }
 
-  /** The bounds are checked first, because V8 deoptimises a read outside an array. */
-  #hotCountersAt(section: number): HotCounters | undefined {
-    return section >= 0 && section < this.#hotCounters.length ? this.#hotCounters[section] : undefined;
+  /** Answers operations from the index `from` on, and returns the index of the first that needs the slow path. */
+  #serveFast(frame: OpsFrame, from: number, confirmed: Confirmed | undefined): number {
+    const { opCount, counts, floors } = frame;
+    const { reply } = this;
+    const hot = this.#hotCounters;
+    let takenCount = 0;
+    let index = from;
+    // A cursor over the floors, which are sorted by operation index.
+    let floorAt = floors === undefined ? 0 : floors.countBefore(from);
+    let floorIndex = floors === undefined ? opCount : floors.operationAt(floorAt);
+    for (; index < opCount && isPlain(frame, index); index++) {
+      const count = counts === undefined ? 1 : counts.low(index);
+      const section = (SECTIONS[index] ?? -1) as SectionId;
+      const slot = (SLOTS[index] ?? 0) as Slot;
+      const counters = countersAt(hot, section);
+      if (counters === undefined || count > FREE_COUNT_MAX || (confirmed !== undefined && !this.#isConfirmed(confirmed, section))) break;
+      const { defaultLow, defaultHigh } = counters;
+      let floor = NO_FLOOR;
+      if (floorIndex === index && floors !== undefined) {
+        // The result loses precision only when it is far from any 4-byte counter, so the comparison stays correct.
+        floor = (floors.values.high(floorAt) - defaultHigh) * TWO_32 + (floors.values.low(floorAt) - defaultLow);
+        floorIndex = floors.operationAt(++floorAt);
+      }
+      const last = count === 0 ? counters.current(slot, floor) : counters.take(slot, count, floor);
+      if (last < 0) break;
+      takenCount += count;
+      if (count === 0 && frame.keys !== undefined) reply.markInexact(index);
+      const low = defaultLow + (count === 0 ? last : last - count + 1);
+      reply.addNumber(index, low, low < TWO_32 ? defaultHigh : defaultHigh + 1, counters.epoch);
+    }
+    this.#node.handedOutCount += takenCount;
+    this.#stamp(frame, from, index);
+    return index;
+  }
+
+  /** Does StabilityTracker.stamp() for the operations [from, end), in a short loop that overlaps the cache misses. */
+  #stamp({ counts }: OpsFrame, from: number, end: number): void {
+    const { stamps, timeline } = this.#node.stability;
+    const bucket = timeline.current;
+    for (let index = from; index < end; index++) {
+      if (counts?.low(index) !== 0) stamps[(Math.imul(SECTIONS[index] ?? 0, STAMP_STRIDE) + (SLOTS[index] ?? 0)) & STAMP_MASK] = bucket;
+    }
   }
 
   /** A STRICT operation may use only the allocator that was confirmed (allocation rule 30). */
   #isConfirmed(confirmed: Confirmed, section: SectionId): boolean {
     return confirmed.get(section) === this.#node.sections.at(section);
   }
+}
+
+/** The bounds are checked first, because V8 deoptimises a read outside an array. */
+function countersAt(hot: readonly (HotCounters | undefined)[], section: number): HotCounters | undefined {
+  return section >= 0 && section < hot.length ? hot[section] : undefined;
+}
+
+function isPlain({ kinds }: OpsFrame, index: number): boolean {
+  return kinds === undefined || kinds.low(index) === OP_KIND.plain;
 }
 
 /** Returns the index of the first invalid key from `from` on, or the number of keys if all are valid. */
@@ -265,8 +301,6 @@ export function parseReservationId({ id, key }: { readonly id: string; readonly 
 
 /** Builds a reply from answers added in index order and omits redundant columns. All frames reuse one instance. */
 class ReplyBuilder {
-  readonly #seqs = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
-  readonly #indexes = new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX });
   readonly #epochs = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
   readonly #details = {
     kinds: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
@@ -278,11 +312,6 @@ class ReplyBuilder {
   /** Failed operations since the process started, by code. */
   readonly failedCounts: Record<ErrorCode, number> = { ...NO_FAILURES };
   #answerCount = 0;
-  /** The reply skips some operations, so it needs the index column. */
-  #isPartial = false;
-  /** The epoch that all answers so far share, or 0 before the first number. */
-  #epoch = 0;
-  #isMixed = false;
   #inexact: number[] = [];
   #errors: OperationError[] = [];
   /** Error details by message. Operations often fail for the same reason, which is then encoded only once. */
@@ -295,12 +324,9 @@ class ReplyBuilder {
   }
 
   begin(): void {
-    if (this.#hasDetails) for (const column of Object.values(this.#details)) column.first(this.#answerCount).fill(0);
+    if (this.#hasDetails) for (const column of Object.values(this.#details)) column.words.fill(0, 0, 2 * this.#answerCount);
     this.#hasDetails = false;
     this.#answerCount = 0;
-    this.#isPartial = false;
-    this.#epoch = 0;
-    this.#isMixed = false;
     if (this.#inexact.length > 0) this.#inexact = [];
     if (this.#errors.length === 0) return;
     this.#errors = [];
@@ -310,10 +336,11 @@ class ReplyBuilder {
 
   /** Adds a number, or the first of a range, as two 32-bit parts. */
   addNumber(index: number, low: number, high: number, epoch: number): void {
-    const at = this.#append(index);
-    if (epoch !== this.#epoch && !this.#isMixed) this.#changeEpoch(at, epoch);
-    if (this.#isMixed) this.#putEpoch(at, epoch);
-    this.#seqs.put(at, low, high);
+    const at = this.#answerCount++;
+    INDEX_WORDS[at] = index;
+    SEQ_WORDS[2 * at] = low;
+    SEQ_WORDS[2 * at + 1] = high;
+    EPOCHS[at] = epoch;
   }
 
   /** Adds an outcome of the slow path. An error carries `version`, the version of our routing table. */
@@ -321,7 +348,7 @@ class ReplyBuilder {
     if (outcome instanceof SeqError) return this.addError(index, outcome, version);
     if ('type' in outcome) return this.#addDetailed(index, outcome);
     const seq = 'first' in outcome ? outcome.first : outcome.seq;
-    this.addNumber(index, Number(seq & 0xffff_ffffn), Number(seq >> 32n), outcome.epoch);
+    this.addNumber(index, lowOf(seq), highOf(seq), outcome.epoch);
     if ('exact' in outcome && !outcome.exact) this.#inexact.push(index);
   }
 
@@ -331,10 +358,8 @@ class ReplyBuilder {
   }
 
   addError(index: number, error: SeqError, version: Version | undefined): void {
-    const at = this.#append(index);
+    this.addNumber(index, 0, 0, 0);
     this.failedCounts[error.code] += 1;
-    if (this.#isMixed) this.#putEpoch(at, 0);
-    this.#seqs.put(at, 0, 0);
     if (error !== this.#lastError) {
       this.#lastError = error;
       this.#lastDetail = this.#detailOf(error, version);
@@ -342,7 +367,7 @@ class ReplyBuilder {
     if (this.#lastDetail !== undefined) this.#errors.push({ place: index, error: this.#lastDetail });
   }
 
-  /** `opCount` is the number of operations in the request frame. */
+  /** `opCount` is the number of operations in the request frame. The next message overwrites the result. */
   encode({
     id,
     opCount,
@@ -352,20 +377,23 @@ class ReplyBuilder {
     readonly opCount: number;
     readonly route?: RoutingUpdate | undefined;
   }): Buffer {
-    if (this.#answerCount < opCount && !this.#isPartial) this.#startIndexColumn(this.#answerCount);
-    return encodeOpsReply({
-      id,
-      opCount: this.#answerCount,
-      places: this.#isPartial ? this.#indexes : undefined,
-      epoch: this.#isMixed ? 0 : this.#epoch,
-      epochs: this.#isMixed ? this.#epochs : undefined,
-      seqs: this.#seqs,
-      details: this.#hasDetails ? this.#details : undefined,
-      inexact: this.#inexact,
-      errors: this.#errors,
-      routing: route.routing,
-      routingDelta: route.routingDelta,
-    });
+    const epoch = this.#sharedEpoch();
+    return encodeOpsReply(
+      {
+        id,
+        opCount: this.#answerCount,
+        places: this.#answerCount < opCount ? INDEXES : undefined,
+        epoch: epoch ?? 0,
+        epochs: epoch === undefined ? this.#epochColumn() : undefined,
+        seqs: SEQS,
+        details: this.#hasDetails ? this.#details : undefined,
+        inexact: this.#inexact,
+        errors: this.#errors,
+        routing: route.routing,
+        routingDelta: route.routingDelta,
+      },
+      MESSAGE_SCRATCH,
+    );
   }
 
   #addDetailed(index: number, outcome: Reserved | Settled | Stability): void {
@@ -394,31 +422,24 @@ class ReplyBuilder {
     return detail;
   }
 
-  #append(index: number): number {
-    const at = this.#answerCount++;
-    if (index !== at && !this.#isPartial) this.#startIndexColumn(at);
-    if (this.#isPartial) this.#indexes.put(at, index);
-    return at;
-  }
-
-  /** Starts the index column and fills it in for the earlier answers, whose indexes are 0, 1, 2 and so on. */
-  #startIndexColumn(answerCount: number): void {
-    this.#isPartial = true;
-    for (let at = 0; at < answerCount; at++) this.#indexes.put(at, at);
-  }
-
-  /** Handles a change of epoch. Failed answers have no epoch, so the first number's epoch also covers them. */
-  #changeEpoch(at: number, epoch: number): void {
-    if (this.#epoch === 0) {
-      this.#epoch = epoch;
-      return;
+  /** Returns the epoch of all numbers, 0 if there are only errors, or `undefined` if the epochs differ. */
+  #sharedEpoch(): number | undefined {
+    let shared = 0;
+    for (let at = 0, end = this.#answerCount; at < end; at++) {
+      const epoch = EPOCHS[at] ?? 0;
+      if (epoch === shared || epoch === 0) continue;
+      if (shared !== 0) return undefined;
+      shared = epoch;
     }
-    this.#isMixed = true;
-    for (let before = 0; before < at; before++) this.#putEpoch(before, this.#epoch);
+    return shared;
   }
 
-  #putEpoch(at: number, epoch: number): void {
-    this.#epochs.put(at, epoch % TWO_32, Math.floor(epoch / TWO_32));
+  #epochColumn(): ColumnBuffer {
+    for (let at = 0; at < this.#answerCount; at++) {
+      const epoch = EPOCHS[at] ?? 0;
+      this.#epochs.put(at, epoch >>> 0, Math.floor(epoch / TWO_32));
+    }
+    return this.#epochs;
   }
 }
 

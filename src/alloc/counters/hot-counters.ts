@@ -239,11 +239,20 @@ export class HotCounters extends SlotWords {
     return last;
   }
 
-  /** Reads the memory that take() will read, to load it into the CPU cache. Safe for any `slot`. */
-  peek(slot: Slot): number {
+  /** The three peeks read, step by step, the memory that take() will read, to load it into the CPU cache. */
+  peekHeader(): number {
+    return this.words.length ^ this.defaultHigh;
+  }
+
+  /** Returns the index of the slot's word, or of the start of its sparse page. Safe for any `slot`. */
+  peekPage(slot: number): number {
+    const entry = this.peekWord(slot >>> PAGE_BITS);
+    return (entry >>> FLAG_BITS) + Math.imul(entry & DENSE, slot & SLOT_MASK);
+  }
+
+  peekWord(index: number): number {
     const { words } = this;
-    const entry = words[slot >>> PAGE_BITS] ?? 0;
-    return words[(entry >>> FLAG_BITS) + (entry & DENSE) * (slot & SLOT_MASK)] ?? 0;
+    return index < words.length ? (words[index] ?? 0) | 0 : 0;
   }
 
   /** Returns the distance of the last number handed out, or -1 if there is none or the slow path is needed. */

@@ -4,6 +4,7 @@ import type { SectionId, Slot } from '../../model/ids.js';
 import { longestMs } from '../../model/lease.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation, Reserved, Settled, SettleOutcome, Stability } from '../types.js';
+import { type ReservationName, SettledLog } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
 
 /** A counter's stamp has the index (section x STAMP_STRIDE + slot) & STAMP_MASK. The stamps take 512 KiB. */
@@ -78,7 +79,8 @@ export class StabilityTracker {
   readonly #tracks = new Map<number, Track>();
   #sweepCursor = this.#tracks.values();
   readonly #reservations = new ReservationTable();
-  readonly #settled: Ring<Reservation>;
+  /** `undefined` until the first reservation is settled. */
+  #settled: SettledLog | undefined;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
   readonly #expired: Ring<Reservation>;
   #plainHoldCount = 0;
@@ -86,7 +88,6 @@ export class StabilityTracker {
 
   constructor(limits: StabilityLimits = {}) {
     this.#limits = { ...STABILITY_LIMITS, ...limits };
-    this.#settled = new Ring(this.#limits.endedMax);
     this.#expired = new Ring(this.#limits.endedMax);
   }
 
@@ -107,6 +108,8 @@ export class StabilityTracker {
       const lastsMs = known.track === undefined ? 0 : Math.max(0, Math.floor(known.leftMsAt(now)));
       return { type: 'reserved', seq: known.seq, lastsMs, epoch };
     }
+    const settled = this.#settled?.find(name);
+    if (settled !== undefined) return { type: 'reserved', seq: settled.seq, lastsMs: 0, epoch };
     const track = this.#observe(source, claim.slot);
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
@@ -117,16 +120,22 @@ export class StabilityTracker {
 
   /** Ends a reservation. The first verdict is final. Read `now` AFTER the request has arrived. */
   settle({ section, epoch }: Source, claim: Claim, now: Instant): Settled {
-    const reservation = this.#reservations.find(nameOf(section, claim));
+    const name = nameOf(section, claim);
+    const reservation = this.#reservations.find(name);
     if (reservation === undefined) {
-      this.#counts.settledCounts.unknown += 1;
-      return { type: 'settled', outcome: 'unknown', seq: 0n, epoch };
+      const verdict = this.#settled?.find(name);
+      if (verdict === undefined) this.#counts.settledCounts.unknown += 1;
+      return { type: 'settled', outcome: verdict?.outcome ?? 'unknown', seq: verdict?.seq ?? 0n, epoch };
     }
     if (reservation.outcome === undefined) {
       // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
       reservation.outcome = reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
       this.#counts.settledCounts[reservation.outcome] += 1;
-      this.#end(reservation, this.#settled);
+      if (this.#end(reservation)) {
+        this.#reservations.delete(reservation);
+        this.#settled ??= new SettledLog({ capacity: this.#limits.endedMax, chainCount: CHAIN_COUNT, chainMax: this.#limits.chainMax });
+        this.#settled.add(name, { seq: reservation.seq, outcome: reservation.outcome });
+      }
     }
     return { type: 'settled', outcome: reservation.outcome, seq: reservation.seq, epoch };
   }
@@ -207,7 +216,9 @@ export class StabilityTracker {
     const table = this.#reservations;
     while (table.oldest !== undefined && this.timeline.isExpired(table.oldest.bucket)) {
       this.#counts.expiredCount += 1;
-      this.#end(table.oldest, this.#expired);
+      const displaced = this.#expired.push(table.oldest);
+      this.#end(table.oldest);
+      if (displaced !== undefined) table.delete(displaced);
     }
   }
 
@@ -238,14 +249,13 @@ export class StabilityTracker {
     this.#holdPlain(track, stable);
   }
 
-  /** Ends a reservation if it is still open, and remembers it in `recent`. */
-  #end(reservation: Reservation, recent: Ring<Reservation>): void {
+  /** Lets readers pass a reservation. Returns false if it had ended already. */
+  #end(reservation: Reservation): boolean {
     const { track } = reservation;
-    if (track === undefined) return;
+    if (track === undefined) return false;
     this.#remove(track, reservation);
     this.#dropIfUnused(track);
-    const displaced = recent.push(reservation);
-    if (displaced !== undefined) this.#reservations.delete(displaced);
+    return true;
   }
 
   #dropIfUnused(track: Track): void {
@@ -278,16 +288,11 @@ export function addressOf({ section, slot }: CounterLocation): number {
   return section * UIDS_PER_SECTION_MAX + slot;
 }
 
-/** Identifies a reservation within its set. */
-interface Name extends Claim, CounterLocation {
-  /** The FNV-1a hash of the other fields, below CHAIN_COUNT. */
-  readonly chain: number;
-}
-
-function nameOf(section: SectionId, { slot, id }: Claim): Name {
+/** The chain is an FNV-1a hash. */
+function nameOf(section: SectionId, { slot, id }: Claim): ReservationName {
   let hash = Math.imul(Math.imul(section, STAMP_STRIDE) + slot, FNV_PRIME);
   for (let at = 0; at < id.length; at++) hash = Math.imul(hash ^ id.charCodeAt(at), FNV_PRIME);
-  return { section, slot, id, chain: (hash ^ (hash >>> 16)) & (CHAIN_COUNT - 1) };
+  return { address: addressOf({ section, slot }), id, chain: (hash ^ (hash >>> 16)) & (CHAIN_COUNT - 1) };
 }
 
 function stampIndexOf(section: SectionId, slot: Slot): number {
@@ -308,9 +313,8 @@ class Hold {
 }
 
 /** A hold for one number, which its writer can end early. */
-class Reservation extends Hold implements Name {
-  readonly section: SectionId;
-  readonly slot: Slot;
+class Reservation extends Hold implements ReservationName {
+  readonly address: number;
   readonly id: string;
   readonly chain: number;
   readonly seq: bigint;
@@ -325,10 +329,9 @@ class Reservation extends Hold implements Name {
   newer: Reservation | undefined;
   nextInChain: Reservation | undefined;
 
-  constructor(name: Name, { seq, bucket, at, lastsMs }: Pick<Reservation, 'seq' | 'bucket' | 'at' | 'lastsMs'>) {
+  constructor(name: ReservationName, { seq, bucket, at, lastsMs }: Pick<Reservation, 'seq' | 'bucket' | 'at' | 'lastsMs'>) {
     super(seq - 1n, bucket);
-    this.section = name.section;
-    this.slot = name.slot;
+    this.address = name.address;
     this.id = name.id;
     this.chain = name.chain;
     this.seq = seq;
@@ -343,7 +346,7 @@ class Reservation extends Hold implements Name {
 }
 
 /**
- * Finds open and recently ended reservations by name, and lists the open ones by age. The links are in the reservations
+ * Finds open and recently expired reservations by name, and lists the open ones by age. The links are in the reservations
  * themselves, because Maps with string keys would be most of the cost of a write.
  */
 class ReservationTable {
@@ -353,9 +356,9 @@ class ReservationTable {
   /** Empty until the first reservation. */
   readonly #chains: (Reservation | undefined)[] = [];
 
-  find({ section, slot, id, chain }: Name): Reservation | undefined {
+  find({ address, id, chain }: ReservationName): Reservation | undefined {
     let found = this.#chains[chain];
-    while (found !== undefined && (found.slot !== slot || found.section !== section || found.id !== id)) found = found.nextInChain;
+    while (found !== undefined && (found.address !== address || found.id !== id)) found = found.nextInChain;
     return found;
   }
 

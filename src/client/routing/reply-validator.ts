@@ -1,5 +1,5 @@
 import { messageOf, SeqError, show } from '../../base/errors.js';
-import { toBigInt } from '../../base/uint64.js';
+import { isAbove, toBigInt } from '../../base/uint64.js';
 import { splitAddress } from '../../model/address.js';
 import type { SectionId } from '../../model/ids.js';
 import type { RoutingDelta } from '../../model/routing-delta.js';
@@ -13,7 +13,7 @@ import { errorFromDetail } from '../../rpc/status.js';
 import { asRemote, atAddress, isNodeFailure, protocolError } from '../errors.js';
 import type { ClientStats } from '../metrics.js';
 import { type OrderChecker, hashUid } from '../order-checker.js';
-import type { Answer, Floors } from '../transport/frame.js';
+import { type Answer, epochAt, type Floors, type PlainAnswers } from '../transport/frame.js';
 import type { ReplyHandler } from '../transport/stream.js';
 import type { RoutingCache } from './table.js';
 
@@ -73,8 +73,9 @@ export class ReplyValidator {
   handlerFor(address: string, hasKeys = false): ReplyHandler {
     const orderChecker = hasKeys ? this.#orderChecker?.forKeys() : this.#orderChecker;
     const stats = this.#stats;
+    const watermarks = hasKeys ? this.#keyWatermarks : this.#watermarks;
     return {
-      watermarks: hasKeys ? this.#keyWatermarks : this.#watermarks,
+      watermarks,
       versions: () => this.versions(),
       returnCount: () => orderChecker?.returnCount ?? 0,
       onReply: (reply, receivedAtMs) => {
@@ -87,6 +88,12 @@ export class ReplyValidator {
         // `current` allocates nothing, and an answer that violates the protocol holds no valid number.
         if (answer.count > 0 && error?.code !== 'PROTOCOL' && answer.mayBeOld !== true) orderChecker?.check(answer, address, error === undefined);
         return error === undefined ? undefined : atAddress(error, address);
+      },
+      acceptAll: (answers) => {
+        if (!this.#areValid(answers)) return false;
+        watermarks.recordAll(answers);
+        orderChecker?.checkAll(answers, address);
+        return true;
       },
       refusal: (detail) => this.#recordError(address, errorFromDetail(detail)),
       onFailure: (error) => this.recordFailure(address, error),
@@ -112,24 +119,31 @@ export class ReplyValidator {
    */
   validate(answer: Answer): SeqError | undefined {
     const { uidLow, uidHigh, floorLow, floorHigh, count, low, high, epoch, key, detail } = answer;
-    if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0))
-      return protocolError(`an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`);
-    if (detail?.kind === RESULT_KIND.stable && detail.stable > toBigInt(low, high))
-      return protocolError(`the stable number ${detail.stable} is above the latest, ${toBigInt(low, high)}`);
+    if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0)) return outOfRangeError(answer);
+    if (detail?.kind === RESULT_KIND.stable && detail.stable > toBigInt(low, high)) return stableTooHighError(answer);
     const section = key === undefined ? this.#cache.sectionAt(uidLow, uidHigh) : this.#cache.sectionOfSlot(uidLow, uidHigh);
     const isCurrent = section < 0 || this.#watermarks.recordEpoch(section as SectionId, epoch);
     const isSame = high === floorHigh && low === floorLow;
     // `current` may return the floor itself.
-    const isAbove = high > floorHigh || (high === floorHigh && low > floorLow) || (isSame && count === 0) || answer.mayBeOld === true;
-    if (!isCurrent || !isAbove) {
-      const counter = key === undefined ? `uid ${toBigInt(uidLow, uidHigh)}` : `key ${show(key)}`;
-      const why = isAbove ? '' : ' and not above what was seen';
-      return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for ${counter} it is in epoch ${epoch}${why}`, { definite: false });
-    }
+    const isAboveFloor = isAbove(low, high, floorLow, floorHigh) || (isSame && count === 0) || answer.mayBeOld === true;
+    if (!isCurrent || !isAboveFloor) return formerOwnerError(answer, isAboveFloor);
     const watermarks = key === undefined ? this.#watermarks : this.#keyWatermarks;
     // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
     if (answer.isExact || count > 0) watermarks.recordSeq(uidLow, uidHigh, answer.lastLow, answer.lastHigh);
     return undefined;
+  }
+
+  /** Whether validate() would accept every answer. A number above its floor is also above 0. Records the epochs. */
+  #areValid({ opCount, hasKeys, uids, floors, seqs, reply }: PlainAnswers): boolean {
+    const cache = this.#cache;
+    const watermarks = this.#watermarks;
+    for (let at = 0; at < 2 * opCount; at += 2) {
+      const high = seqs[at + 1] ?? 0;
+      if (high >= SEQ_HIGH_LIMIT || !isAbove(seqs[at] ?? 0, high, floors[at] ?? 0, floors[at + 1] ?? 0)) return false;
+      const section = hasKeys ? cache.sectionOfSlot(uids[at] ?? 0, uids[at + 1] ?? 0) : cache.sectionAt(uids[at] ?? 0, uids[at + 1] ?? 0);
+      if (section >= 0 && !watermarks.recordEpoch(section as SectionId, epochAt(reply, at >> 1))) return false;
+    }
+    return true;
   }
 
   /** Updates the node's health after a failed request or stream, and returns the error for the caller. */
@@ -175,6 +189,22 @@ export class ReplyValidator {
     if (applied === 'mismatch') this.#needsFullTable = true;
     return applied === true;
   }
+}
+
+// The errors of validate() are built apart from it, so that it stays small enough for V8 to inline.
+
+function outOfRangeError({ low, high, count }: Answer): SeqError {
+  return protocolError(`an allocated number must be in [1, 2^63-1], got ${toBigInt(low, high)} for a count of ${count}`);
+}
+
+function stableTooHighError({ low, high, detail }: Answer): SeqError {
+  return protocolError(`the stable number ${detail?.stable} is above the latest, ${toBigInt(low, high)}`);
+}
+
+function formerOwnerError({ uidLow, uidHigh, key, epoch }: Answer, isAboveFloor: boolean): SeqError {
+  const counter = key === undefined ? `uid ${toBigInt(uidLow, uidHigh)}` : `key ${show(key)}`;
+  const why = isAboveFloor ? '' : ' and not above what was seen';
+  return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for ${counter} it is in epoch ${epoch}${why}`, { definite: false });
 }
 
 /** Throws PROTOCOL unless the table is complete and all its addresses are valid. */
@@ -231,6 +261,10 @@ export class HighWatermarks implements Floors {
 
   floorHigh(at: number): number {
     return at < 0 ? 0 : (this.#words[at + 3] ?? 0);
+  }
+
+  recordAll({ opCount, uids, seqs }: PlainAnswers): void {
+    for (let at = 0; at < 2 * opCount; at += 2) this.recordSeq(uids[at] ?? 0, uids[at + 1] ?? 0, seqs[at] ?? 0, seqs[at + 1] ?? 0);
   }
 
   recordSeq(uidLow: number, uidHigh: number, low: number, high: number): void {

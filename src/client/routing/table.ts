@@ -108,7 +108,11 @@ export class RoutingCache {
 
   /** Returns the owner's index in `table.allocs`, or -1 if the uid has no known owner in this set. */
   allocAt(low: number, high: number): number {
-    const section = this.sectionAt(low, high);
+    return this.allocOf(this.sectionAt(low, high));
+  }
+
+  /** Returns the owner's index in `table.allocs`, or -1 if the section is -1 or has no owner. */
+  allocOf(section: number): number {
     return section < 0 ? -1 : (this.#index?.rangeOf(section as SectionId).alloc ?? -1);
   }
 

@@ -1,14 +1,14 @@
 import type { SeqError } from '../../base/errors.js';
 import type { Span } from '../../base/tracing.js';
-import type { Uint64Parts } from '../../base/uint64.js';
+import { isAbove, type Uint64Parts } from '../../base/uint64.js';
 import { KEY_BYTES_MAX } from '../../model/keys.js';
 import { OP_KIND, type OpsReply, RESULT_KIND } from '../../rpc/codec/exchange.js';
-import type { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
+import { ColumnBuffer, type TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, RESERVATION_ID_BYTES_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { protocolError } from '../errors.js';
 
 const TWO_32 = 2 ** 32;
-const WORDS_PER_OP = 5;
+const NO_FLOOR: Uint64Parts = { low: 0, high: 0 };
 /** The initial capacity of a frame, in operations. */
 const INITIAL_CAPACITY = 16;
 /** A frame with more bytes of keys and reservation ids is full, because the next operation might not fit. */
@@ -70,8 +70,21 @@ const EXPIRED_WAITER: Waiter = { deadlineMs: Number.POSITIVE_INFINITY, answered:
 export interface AnswerValidator {
   /** Records a valid answer and returns `undefined`, or returns the reason for rejecting it. */
   validate(answer: Answer): SeqError | undefined;
+  /** Does what validate() would do for each answer, if all are valid. Otherwise returns false and records no number. */
+  acceptAll(answers: PlainAnswers): boolean;
   /** Converts the error of one operation into the error for its caller. */
   refusal(error: OpsReply['errors'][number]['error']): SeqError;
+}
+
+/** A frame whose operations each asked for one number and got it. Each array has two words per operation, low first. */
+export interface PlainAnswers {
+  readonly opCount: number;
+  readonly hasKeys: boolean;
+  readonly uids: Uint32Array;
+  readonly floors: Uint32Array;
+  readonly seqs: Uint32Array;
+  readonly reply: OpsReply;
+  readonly answerAt: (index: number) => Answer;
 }
 
 /** An operation and its answer. One instance is reused to avoid allocations. */
@@ -135,6 +148,9 @@ interface Columns {
   readonly reservationIds: TextColumnBuffer;
 }
 
+/** What each operation of a frame asked for. A uid and a floor take two words each, the low one first. */
+type Requests = Readonly<Record<'waiterIndexes' | 'counts' | 'uids' | 'floors', Uint32Array>>;
+
 /** A frame in flight, with the request and the waiter of each operation. Reused once all are settled. */
 export class SentFrame {
   /** A frame has uids or keys, never both. */
@@ -159,16 +175,21 @@ export class SentFrame {
   #pendingCount = 0;
   #textBytes = 0;
   /** An entry is `undefined` once its operation is settled. */
-  readonly #waiters: (Waiter | undefined)[] = [];
-  #waiterIndexes = new Uint32Array(INITIAL_CAPACITY);
-  /** Five words per operation: uid low, uid high, floor low, floor high, count. */
-  #words = new Uint32Array(INITIAL_CAPACITY * WORDS_PER_OP);
+  #waiters: (Waiter | undefined)[] = [];
+  #requests = newRequests(INITIAL_CAPACITY);
+  /** The numbers of the reply that is being settled. */
+  #seqs = new ColumnBuffer({ width: 8, lengthMax: INITIAL_CAPACITY });
 
   constructor(hasKeys: boolean) {
     this.hasKeys = hasKeys;
   }
 
-  begin(id: number, sentAtMs: number, deadlineMs: number): void {
+  begin({ id, sentAtMs, deadlineMs, opCountMax }: Readonly<Record<'id' | 'sentAtMs' | 'deadlineMs' | 'opCountMax', number>>): void {
+    // Most clients never need a frame of the maximum size.
+    if (opCountMax > this.#requests.counts.length) this.#requests = newRequests(OPS_PER_FRAME_MAX);
+    // V8 would have to record each young waiter that is stored in an old array.
+    // oxlint-disable-next-line unicorn/no-new-array -- Array.from() would cost more than the operations.
+    this.#waiters = new Array<Waiter | undefined>(opCountMax);
     this.id = id;
     this.sentAtMs = sentAtMs;
     this.deadlineMs = deadlineMs;
@@ -186,47 +207,47 @@ export class SentFrame {
     return this.#pendingCount === 0;
   }
 
-  /** Appends the operations [from, to) of `ops` to the frame and the columns. Returns the end of those that fitted. */
-  add(ops: Ops, from: number, to: number, { watermarks, columns }: { readonly watermarks: Floors; readonly columns: Columns }): number {
+  /** Appends the operations [from, to) of `ops`, and writes their texts. Returns the end of those that fitted. */
+  add(ops: Ops, from: number, to: number, columns: Columns): number {
     const end = this.hasKeys || this.hasIntents || ops.intent !== undefined ? this.#addTexts(ops, from, to, columns) : to;
     if (end === from) return end;
-    const { uids, counts, floors, floorIndexes } = columns;
-    if (this.opCount + end - from > this.#waiterIndexes.length) this.#grow();
-    const words = this.#words;
-    const callerFloor = ops.floor;
-    for (let waiterIndex = from; waiterIndex < end; waiterIndex++) {
-      const index = this.opCount++;
-      const uidLow = ops.uidLow(waiterIndex);
-      const uidHigh = ops.uidHigh(waiterIndex);
+    const waiters = this.#waiters;
+    const { waiterIndexes, counts, uids, floors } = this.#requests;
+    const { low: floorLow, high: floorHigh } = ops.floor ?? NO_FLOOR;
+    for (let waiterIndex = from, index = this.opCount; waiterIndex < end; waiterIndex++, index++) {
+      waiters[index] = ops;
+      waiterIndexes[index] = waiterIndex;
+      uids[2 * index] = ops.uidLow(waiterIndex);
+      uids[2 * index + 1] = ops.uidHigh(waiterIndex);
+      floors[2 * index] = floorLow;
+      floors[2 * index + 1] = floorHigh;
       const count = ops.count(waiterIndex);
-      const known = watermarks.find(uidLow, uidHigh);
-      let floorLow = watermarks.floorLow(known);
-      let floorHigh = watermarks.floorHigh(known);
-      if (callerFloor !== undefined && (callerFloor.high > floorHigh || (callerFloor.high === floorHigh && callerFloor.low > floorLow))) {
-        floorLow = callerFloor.low;
-        floorHigh = callerFloor.high;
-      }
-      this.#waiters[index] = ops;
-      this.#waiterIndexes[index] = waiterIndex;
-      const at = index * WORDS_PER_OP;
-      words[at] = uidLow;
-      words[at + 1] = uidHigh;
-      words[at + 2] = floorLow;
-      words[at + 3] = floorHigh;
-      words[at + 4] = count;
-      uids.put(index, uidLow, uidHigh);
-      counts.put(index, count);
+      counts[index] = count;
       if (count !== 1) this.hasCounts = true;
-      if (floorLow === 0 && floorHigh === 0) continue;
-      floors.put(this.floorCount, floorLow, floorHigh);
-      floorIndexes.put(this.floorCount, index);
-      this.floorCount += 1;
     }
+    this.opCount += end - from;
     ops.sent(from);
     if (ops.span !== undefined) this.#attachSpan(ops.span);
     this.#pendingCount += end - from;
     if (ops.deadlineMs < this.deadlineMs) this.deadlineMs = ops.deadlineMs;
     return end;
+  }
+
+  /** Raises the floors to the watermarks and writes the numeric columns. Call it after the last add(). */
+  finish(watermarks: Floors, columns: Columns): void {
+    const { opCount } = this;
+    const { counts, uids, floors } = this.#requests;
+    for (let at = 0; at < 2 * opCount; at += 2) {
+      const known = watermarks.find(uids[at] ?? 0, uids[at + 1] ?? 0);
+      if (known >= 0 && isAbove(watermarks.floorLow(known), watermarks.floorHigh(known), floors[at] ?? 0, floors[at + 1] ?? 0)) {
+        floors[at] = watermarks.floorLow(known);
+        floors[at + 1] = watermarks.floorHigh(known);
+      } else if (floors[at] === 0 && floors[at + 1] === 0) continue;
+      columns.floors.put(this.floorCount, floors[at] ?? 0, floors[at + 1] ?? 0);
+      columns.floorIndexes.put(this.floorCount++, at >> 1);
+    }
+    columns.uids.words.set(uids.subarray(0, 2 * opCount));
+    if (this.hasCounts) columns.counts.words.set(counts.subarray(0, opCount));
   }
 
   /** Writes the keys and intents of the operations [from, to). Returns the end of those that fitted. */
@@ -257,47 +278,69 @@ export class SentFrame {
     else if (this.span !== span) span.link(this.span);
   }
 
-  /** Grows to the maximum frame size, which most clients never need. */
-  #grow(): void {
-    const indexes = new Uint32Array(OPS_PER_FRAME_MAX);
-    const words = new Uint32Array(OPS_PER_FRAME_MAX * WORDS_PER_OP);
-    indexes.set(this.#waiterIndexes);
-    words.set(this.#words);
-    this.#waiterIndexes = indexes;
-    this.#words = words;
-  }
-
   /** Settles the operations that a reply answers. Throws PROTOCOL at the first mismatch; earlier ones stay settled. */
   settle(reply: OpsReply, validator: AnswerValidator): void {
     this.awaitsFirstReply = false;
-    const { opCount, places, seqs, epoch, epochs } = reply;
+    const { opCount, places } = reply;
     if (places === undefined && opCount !== this.opCount) throw protocolError(`${opCount} answers for a frame of ${this.opCount}`);
-    const errors = errorsOf(reply);
-    const inexact = reply.inexact.length === 0 ? undefined : new Set(reply.inexact);
+    if (2 * opCount > this.#seqs.words.length) this.#seqs = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
+    this.#seqs.load(reply.seqs);
     ANSWER.returnedBefore = this.returnedBefore;
     ANSWER.key = undefined;
     ANSWER.detail = undefined;
     ANSWER.mayBeOld = false;
+    const isWhole = places === undefined && this.#pendingCount === opCount;
+    const isPlain = isWhole && !this.hasCounts && !this.hasIntents && reply.errors.length === 0 && reply.inexact.length === 0;
+    if (isPlain && validator.acceptAll(this.#plainAnswersOf(reply))) this.#answerAll();
+    else this.#settleEach(reply, validator);
+  }
+
+  #plainAnswersOf(reply: OpsReply): PlainAnswers {
+    const { uids, floors } = this.#requests;
+    return {
+      opCount: this.opCount,
+      hasKeys: this.hasKeys,
+      uids,
+      floors,
+      seqs: this.#seqs.words,
+      reply,
+      answerAt: (index) => this.#read(reply, index, index),
+    };
+  }
+
+  #answerAll(): void {
+    const { opCount } = this;
+    const waiters = this.#waiters;
+    const { waiterIndexes } = this.#requests;
+    const seqs = this.#seqs.words;
+    this.#waiters = [];
+    this.#pendingCount = 0;
+    for (let index = 0; index < opCount; index++)
+      waiters[index]?.answered(waiterIndexes[index] ?? 0, seqs[2 * index] ?? 0, seqs[2 * index + 1] ?? 0, true);
+  }
+
+  #settleEach(reply: OpsReply, validator: AnswerValidator): void {
+    const { opCount, places } = reply;
+    const errors = errorsOf(reply);
+    const inexact = reply.inexact.length === 0 ? undefined : new Set(reply.inexact);
     for (let at = 0; at < opCount; at++) {
       const index = places === undefined ? at : places.low(at);
       const waiter = this.#waiters[index];
       if (index >= this.opCount || waiter === undefined)
         throw protocolError(`an unexpected answer at index ${index} of a frame of ${this.opCount} operations`);
-      const waiterIndex = this.#waiterIndexes[index] ?? 0;
+      const waiterIndex = this.#requests.waiterIndexes[index] ?? 0;
       const detail = errors?.get(index);
       // Decode the error BEFORE removing the waiter. If decoding throws, the stream must still be able to fail the
       // waiter.
       const refusal = detail === undefined ? undefined : validator.refusal(detail);
+      const answer = this.#read(reply, at, index);
       this.#waiters[index] = undefined;
       this.#pendingCount -= 1;
       if (refusal !== undefined) {
         waiter.failed(waiterIndex, refusal);
         continue;
       }
-      const answer = this.#read(index, seqs.low(at), seqs.high(at));
-      answer.epoch = epochs === undefined ? epoch : epochs.high(at) * TWO_32 + epochs.low(at);
       answer.isExact = inexact === undefined || !inexact.has(index);
-      if (this.hasKeys) answer.key = waiter.key?.(waiterIndex) ?? '';
       if (this.hasIntents) readDetail(answer, reply, at, waiter);
       const invalid = validator.validate(answer);
       if (invalid === undefined) waiter.answered(waiterIndex, answer.low, answer.high, answer.isExact, answer.detail);
@@ -312,7 +355,7 @@ export class SentFrame {
       if (waiter === undefined) continue;
       this.#waiters[index] = undefined;
       this.#pendingCount -= 1;
-      waiter.failed(this.#waiterIndexes[index] ?? 0, error);
+      waiter.failed(this.#requests.waiterIndexes[index] ?? 0, error);
     }
   }
 
@@ -324,20 +367,24 @@ export class SentFrame {
       if (waiter === undefined) continue;
       if (waiter.deadlineMs <= nowMs) {
         this.#waiters[index] = { ...EXPIRED_WAITER, intent: waiter.intent };
-        waiter.failed(this.#waiterIndexes[index] ?? 0, error);
+        waiter.failed(this.#requests.waiterIndexes[index] ?? 0, error);
       } else if (waiter.deadlineMs < next) next = waiter.deadlineMs;
     }
     this.deadlineMs = next;
   }
 
-  #read(index: number, low: number, high: number): Answer {
-    const words = this.#words;
-    const at = index * WORDS_PER_OP;
-    const count = words[at + 4] ?? 0;
-    ANSWER.uidLow = words[at] ?? 0;
-    ANSWER.uidHigh = words[at + 1] ?? 0;
-    ANSWER.floorLow = words[at + 2] ?? 0;
-    ANSWER.floorHigh = words[at + 3] ?? 0;
+  /** Pairs the answer at the position `at` of a reply with the unsettled operation `index`. */
+  #read(reply: OpsReply, at: number, index: number): Answer {
+    const { waiterIndexes, counts, uids, floors } = this.#requests;
+    const count = counts[index] ?? 0;
+    const low = this.#seqs.words[2 * at] ?? 0;
+    const high = this.#seqs.words[2 * at + 1] ?? 0;
+    if (this.hasKeys) ANSWER.key = this.#waiters[index]?.key?.(waiterIndexes[index] ?? 0) ?? '';
+    ANSWER.epoch = epochAt(reply, at);
+    ANSWER.uidLow = uids[2 * index] ?? 0;
+    ANSWER.uidHigh = uids[2 * index + 1] ?? 0;
+    ANSWER.floorLow = floors[2 * index] ?? 0;
+    ANSWER.floorHigh = floors[2 * index + 1] ?? 0;
     ANSWER.count = count;
     ANSWER.low = low;
     ANSWER.high = high;
@@ -346,6 +393,16 @@ export class SentFrame {
     ANSWER.lastHigh = last < TWO_32 ? high : high + 1;
     return ANSWER;
   }
+}
+
+/** Returns the epoch of the answer at the position `at`. */
+export function epochAt({ epoch, epochs }: OpsReply, at: number): number {
+  return epochs === undefined ? epoch : epochs.high(at) * TWO_32 + epochs.low(at);
+}
+
+function newRequests(capacity: number): Requests {
+  const words = (perOperation: number): Uint32Array => new Uint32Array(perOperation * capacity);
+  return { waiterIndexes: words(1), counts: words(1), uids: words(2), floors: words(2) };
 }
 
 function readDetail(answer: Answer, { details }: OpsReply, at: number, { intent }: Waiter): void {

@@ -7,9 +7,10 @@ import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
-import { encodeOpsFrame, exchangeMethod, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
+import { encodeOpsFrame, exchangeMethod, MESSAGE_SCRATCH, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
+import { ClientMessages, type MessageWriter } from '../../rpc/message-stream.js';
 import { protocolError } from '../errors.js';
 import { ATTEMPT_MAX_MS } from '../retry.js';
 import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.js';
@@ -18,7 +19,7 @@ import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.
 export const FRAMES_IN_FLIGHT = 2;
 /** This many queued operations are sent immediately if the stream has capacity. Fewer wait for the end of the turn. */
 export const FLUSH_THRESHOLD_OPS = 128;
-/** The maximum number of frames waiting at the server for a raise or a handoff. Matches the server's limit. */
+/** The maximum number of frames with operations that wait at the server for a raise or a handoff. */
 const FRAMES_PENDING_MAX = 1_000;
 /** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
 const SERVER_TIMEOUT_MS = 900;
@@ -49,6 +50,11 @@ export interface ReplyHandler extends AnswerValidator {
   onFailure(error: SeqError): SeqError;
 }
 
+interface OpenStream {
+  readonly call: OpsClientStream;
+  readonly messages: MessageWriter;
+}
+
 interface OperationStreamOptions {
   readonly channel: () => Pick<Channel, 'duplexStream' | 'errorOf' | 'unanswered'>;
   readonly clock: Clock;
@@ -70,7 +76,7 @@ export class OperationStream {
   readonly #freeFrames: SentFrame[] = [];
   /** Processes one reply per turn, so that its callers send their next frame first and keep the server busy. */
   readonly #replies: FairQueue;
-  #stream: OpsClientStream | undefined;
+  #stream: OpenStream | undefined;
   #lastId = 0;
   #lastReplyAtMs = Number.NEGATIVE_INFINITY;
   /** Frames without any reply. */
@@ -153,47 +159,55 @@ export class OperationStream {
   #scheduleFlush(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
-    queueMicrotask(() => {
-      this.#isFlushScheduled = false;
-      this.#flush();
-      this.#nowMs = Number.NaN;
-    });
+    queueMicrotask(this.#endTurn);
   }
+
+  readonly #endTurn = (): void => {
+    this.#isFlushScheduled = false;
+    this.#flush();
+    this.#nowMs = Number.NaN;
+  };
 
   #flush(): void {
     while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed) this.#sendFrame(OPS_PER_FRAME_MAX);
     this.#armTimer(this.#queue.deadlineMs);
   }
 
-  #sendFrame(opCountMax: number): void {
+  #sendFrame(limit: number): void {
     const { handler, strict, hasKeys = false } = this.#options;
     const nowMs = this.turnMs();
     const frame = this.#freeFrames.pop() ?? new SentFrame(hasKeys);
-    frame.begin(this.#nextId(), nowMs, nowMs + ATTEMPT_MAX_MS);
+    const opCountMax = Math.min(limit, this.#queue.opCount);
+    frame.begin({ id: this.#nextId(), sentAtMs: nowMs, deadlineMs: nowMs + ATTEMPT_MAX_MS, opCountMax });
     frame.returnedBefore = handler.returnCount();
-    const context = { watermarks: handler.watermarks, columns: COLUMNS };
-    this.#queue.take(opCountMax, (ops, from, end) => frame.add(ops, from, end, context));
+    this.#queue.take(opCountMax, frame);
     if (frame.opCount === 0) return void this.#freeFrames.push(frame);
+    frame.finish(handler.watermarks, COLUMNS);
+    const { routingVersion, heardVersion } = handler.versions();
     const { uids, counts, floors, floorIndexes, keys, kinds, reservationIds } = COLUMNS;
-    const bytes = encodeOpsFrame({
-      id: frame.id,
-      ...handler.versions(),
-      strict,
-      timeoutMs: SERVER_TIMEOUT_MS,
-      opCount: frame.opCount,
-      uids,
-      keys: hasKeys ? keys : undefined,
-      kinds: frame.hasIntents ? kinds : undefined,
-      reservationIds: frame.hasIntents && reservationIds.sizeBytes > 0 ? reservationIds : undefined,
-      counts: frame.hasCounts ? counts : undefined,
-      floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorIndexes, length: frame.floorCount },
-      traceparent: frame.span?.traceparent ?? '',
-    });
+    const bytes = encodeOpsFrame(
+      {
+        id: frame.id,
+        routingVersion,
+        heardVersion,
+        strict,
+        timeoutMs: SERVER_TIMEOUT_MS,
+        opCount: frame.opCount,
+        uids,
+        keys: hasKeys ? keys : undefined,
+        kinds: frame.hasIntents ? kinds : undefined,
+        reservationIds: frame.hasIntents && reservationIds.sizeBytes > 0 ? reservationIds : undefined,
+        counts: frame.hasCounts ? counts : undefined,
+        floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorIndexes, length: frame.floorCount },
+        traceparent: frame.span?.traceparent ?? '',
+      },
+      MESSAGE_SCRATCH,
+    );
     this.#frames.set(frame.id, frame);
     this.#unansweredCount += 1;
     this.#armTimer(frame.deadlineMs);
     this.#stream ??= this.#open();
-    this.#isFull = !this.#stream.write(bytes);
+    this.#isFull = !this.#stream.messages.write(bytes);
   }
 
   #nextId(): number {
@@ -202,25 +216,27 @@ export class OperationStream {
     return this.#lastId;
   }
 
-  #open(): OpsClientStream {
+  #open(): OpenStream {
     const channel = this.#options.channel();
-    const stream = channel.duplexStream(exchangeMethod);
-    const isInUse = (): boolean => this.#stream === stream;
-    stream.on('data', (reply: OpsReply | SeqError) => {
-      if (isInUse()) this.#replies.run(() => isInUse() && this.#onReply(reply));
+    const call = channel.duplexStream(exchangeMethod);
+    const isInUse = (): boolean => this.#stream?.call === call;
+    const messages = new ClientMessages(call, {
+      decode: exchangeMethod.responseDeserialize,
+      onMessage: (reply) => isInUse() && this.#replies.run(() => isInUse() && this.#onReply(reply)),
+      onDrain: () => isInUse() && this.#onDrain(),
+      onEnd: () => isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })),
     });
-    stream.on('drain', () => {
-      if (!isInUse()) return;
-      this.#isFull = false;
-      this.#flush();
-    });
-    stream.on('error', (error: StreamError) => {
+    call.on('error', (error: StreamError) => {
       // errorOf() also replaces a stuck connection, so call it even for an abandoned stream.
       const converted = channel.errorOf(error);
       if (isInUse()) this.#fail(converted);
     });
-    stream.on('end', () => isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })));
-    return stream;
+    return { call, messages };
+  }
+
+  #onDrain(): void {
+    this.#isFull = false;
+    this.#flush();
   }
 
   #onReply(reply: OpsReply | SeqError): void {
@@ -253,7 +269,7 @@ export class OperationStream {
     this.#timerAtMs = Number.POSITIVE_INFINITY;
     const stream = this.#stream;
     this.#stream = undefined;
-    stream?.cancel();
+    stream?.call.cancel();
   }
 
   /** Abandons a broken stream. Queued operations are sent on a new one. */
@@ -270,7 +286,7 @@ export class OperationStream {
     this.#replies.clear();
     const frames = [...this.#frames.values()];
     this.#frames.clear();
-    stream?.cancel();
+    stream?.call.cancel();
     for (const frame of frames) frame.fail(error);
   }
 
@@ -327,11 +343,8 @@ class SendQueue {
     this.#opCount += ops.size;
   }
 
-  /**
-   * Dequeues up to `opCountMax` operations as ranges [from, to), skipping those whose caller has stopped waiting.
-   * `consume` returns the end of what it took, which is below `to` if the frame is full.
-   */
-  take(opCountMax: number, consume: (ops: Ops, from: number, to: number) => number): void {
+  /** Moves up to `opCountMax` operations into a frame, skipping those whose caller has stopped waiting. */
+  take(opCountMax: number, frame: SentFrame): void {
     let left = opCountMax;
     while (left > 0) {
       const ops = this.#waiting[this.#head];
@@ -339,13 +352,14 @@ class SendQueue {
       const to = Math.min(ops.size, this.#headOffset + left);
       let end = to;
       if (!ops.isDone) {
-        end = consume(ops, this.#headOffset, to);
+        end = frame.add(ops, this.#headOffset, to, COLUMNS);
         left = end < to ? 0 : left - (end - this.#headOffset);
       }
       this.#opCount -= end - this.#headOffset;
       this.#headOffset = end;
       if (end === ops.size) this.#shift();
     }
+    this.#compact();
   }
 
   /** Removes and fails the operations for which `errorFor` returns an error. */
@@ -370,6 +384,7 @@ class SendQueue {
       if (ops === undefined) return;
       this.#opCount -= ops.size - from;
       this.#shift();
+      this.#compact();
       failFrom(ops, from, new SeqError('TIMEOUT', 'the call timed out in the send queue', { definite: true }));
     }
   }
@@ -390,7 +405,10 @@ class SendQueue {
   #shift(): void {
     this.#headOffset = 0;
     this.#head += 1;
-    // Compact the array once half of it has been dequeued.
+  }
+
+  /** Shortens the array once half of it has been dequeued. */
+  #compact(): void {
     if (this.#head * 2 < this.#waiting.length) return;
     this.#waiting = this.#waiting.slice(this.#head);
     this.#head = 0;

@@ -22,6 +22,7 @@ import { splitAddress } from '../../model/address.js';
 import { REQUEST_HEADER } from '../auth/audit.js';
 import { COUNTED_HEADER } from '../auth/authenticator.js';
 import type { TlsIdentity } from '../auth/tls.js';
+import { RESPONSE_BYTES_MAX } from '../limits.js';
 import { type CallTarget, setTarget } from '../misdirected.js';
 import { closingSilentSockets } from '../server/grpc-internals.js';
 import { errorFromWire, isFromServer } from '../status.js';
@@ -45,7 +46,7 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.keepalive_permit_without_calls': 1,
   'grpc.initial_reconnect_backoff_ms': 50,
   'grpc.max_reconnect_backoff_ms': 500,
-  'grpc.max_receive_message_length': 16 * 1024 * 1024,
+  'grpc.max_receive_message_length': RESPONSE_BYTES_MAX,
   // Resolve the name again on the next attempt, in case its address changed. The default is 30 s.
   'grpc.dns_min_time_between_resolutions_ms': 500,
   'grpc.enable_retries': 0,

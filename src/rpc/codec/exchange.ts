@@ -195,13 +195,17 @@ const NO_BYTES = new Uint8Array();
 const EMPTY_REPLY = wire.OpsReply.decode(NO_BYTES);
 const NO_VALUES = new ColumnBuffer({ width: 8, lengthMax: 0 }).column(0);
 
-export function encodeOpsFrame(frame: OutgoingFrame): Buffer {
+/** A buffer for messages that are sent at once. */
+export const MESSAGE_SCRATCH = Buffer.allocUnsafeSlow(FRAME_BYTES_MAX);
+
+/** The result is a view of `scratch`, if that is given and large enough. */
+export function encodeOpsFrame(frame: OutgoingFrame, scratch?: Buffer): Buffer {
   const { opCount, floors, keys, kinds, reservationIds, traceparent = '' } = frame;
   const floorCount = floors?.length ?? 0;
   const headBytes = traceparent === '' ? HEAD_BYTES_MAX : HEAD_BYTES_MAX + TRACEPARENT_BYTES;
   const valueBytes = 8 + (frame.counts === undefined ? 0 : 4) + (kinds === undefined ? 0 : 4) + (reservationIds === undefined ? 0 : 4);
   const textBytes = (keys?.sizeBytes ?? 0) + (reservationIds?.sizeBytes ?? 0);
-  const writer = new WireWriter(headBytes + opCount * valueBytes + floorCount * 12 + textBytes);
+  const writer = new WireWriter(headBytes + opCount * valueBytes + floorCount * 12 + textBytes, scratch);
   if (reservationIds !== undefined) writeTexts(writer, FRAME.reservationIds, reservationIds, opCount);
   writeColumn(writer, FRAME.kinds, kinds, opCount);
   if (keys !== undefined) writeTexts(writer, FRAME.keys, keys, opCount);
@@ -231,17 +235,18 @@ export function decodeOpsFrame(bytes: Buffer): OpsFrame {
   return frame;
 }
 
-export function encodeOpsReply(reply: OutgoingReply): Buffer {
+/** The result is a view of `scratch`, if that is given and large enough. */
+export function encodeOpsReply(reply: OutgoingReply, scratch?: Buffer): Buffer {
   const { opCount, inexact, details } = reply;
   const tail = encodeTail(reply);
   const valueBytes = 8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 16);
-  const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + inexact.length * 4 + tail.length);
+  const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + inexact.length * 4 + tail.length, scratch);
   if (details !== undefined) {
     writeColumn(writer, DETAILS.stables, details.stables, opCount);
     writeColumn(writer, DETAILS.durationsMs, details.durationsMs, opCount);
     writeColumn(writer, DETAILS.kinds, details.kinds, opCount);
   }
-  writer.append(tail);
+  if (tail.length > 0) writer.append(tail);
   writeColumn(writer, REPLY.inexact, inexact.length === 0 ? undefined : toBuffer(inexact), inexact.length);
   writeColumn(writer, REPLY.seqs, reply.seqs, opCount);
   writeColumn(writer, REPLY.epochs, reply.epochs, opCount);

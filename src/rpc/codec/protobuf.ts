@@ -1,4 +1,6 @@
+import { endianness } from 'node:os';
 import { SeqError } from '../../base/errors.js';
+import { toBigInt } from '../../base/uint64.js';
 import { writeText } from '../../model/keys.js';
 
 /** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1, and tags have one byte. */
@@ -6,6 +8,9 @@ import { writeText } from '../../model/keys.js';
 /** The payload bits and the continuation bit of a varint byte. */
 const PAYLOAD_BITS = 0x7f;
 export const CONTINUATION_BIT = 0x80;
+
+/** Fixed-width fields are little-endian, like the typed arrays of nearly all machines. */
+const IS_LITTLE_ENDIAN = endianness() === 'LE';
 
 /** The tag of a varint field. */
 export const varint = (field: number): number => field << 3;
@@ -20,10 +25,10 @@ export class WireWriter {
   readonly #buffer: Buffer;
   #at: number;
 
-  /** `capacityBytes` must be at least the size of the message. */
-  constructor(capacityBytes: number) {
-    this.#buffer = Buffer.allocUnsafe(capacityBytes);
-    this.#at = capacityBytes;
+  /** `capacityBytes` must be at least the size of the message. The writer uses `scratch` if that is large enough. */
+  constructor(capacityBytes: number, scratch?: Buffer) {
+    this.#buffer = scratch !== undefined && scratch.length >= capacityBytes ? scratch : Buffer.allocUnsafe(capacityBytes);
+    this.#at = this.#buffer.length;
   }
 
   /** The offset at which the written bytes begin. */
@@ -186,6 +191,10 @@ export class Column {
     this.#width = width;
   }
 
+  get bytes(): Uint8Array {
+    return new Uint8Array(this.#view.buffer, this.#view.byteOffset + this.#at, this.length * this.#width);
+  }
+
   /** The low 32 bits of a fixed64, or a whole fixed32, unsigned. */
   low(index: number): number {
     return this.#view.getUint32(this.#at + index * this.#width, true);
@@ -198,7 +207,7 @@ export class Column {
 
   /** A whole fixed64. Use it only on slow paths. */
   big(index: number): bigint {
-    return this.#view.getBigUint64(this.#at + index * this.#width, true);
+    return toBigInt(this.low(index), this.high(index));
   }
 }
 
@@ -224,6 +233,12 @@ export class SparseColumn {
 
   /** The index of an operation's value, or -1 if it has none. */
   indexOf(opIndex: number): number {
+    const index = this.countBefore(opIndex);
+    return this.operationAt(index) === opIndex ? index : -1;
+  }
+
+  /** How many values belong to earlier operations. */
+  countBefore(opIndex: number): number {
     let from = 0;
     let end = this.values.length;
     while (from < end) {
@@ -231,7 +246,7 @@ export class SparseColumn {
       if (this.operationAt(middle) < opIndex) from = middle + 1;
       else end = middle;
     }
-    return this.operationAt(from) === opIndex ? from : -1;
+    return from;
   }
 
   /** The fixed64 value of an operation, or 0 if it has none. */
@@ -244,30 +259,41 @@ export class SparseColumn {
 /** A reusable buffer for building a column whose length is not known yet. */
 export class ColumnBuffer {
   readonly width: 4 | 8;
+  /** The values, for loops that are too hot for put(). A fixed64 takes two words, the low one first. */
+  readonly words: Uint32Array;
   readonly #bytes: Buffer;
-  readonly #view: DataView;
 
   constructor({ width, lengthMax }: { readonly width: 4 | 8; readonly lengthMax: number }) {
     this.width = width;
-    this.#bytes = Buffer.alloc(width * lengthMax);
-    this.#view = viewOf(this.#bytes);
+    this.words = new Uint32Array((width / 4) * lengthMax);
+    this.#bytes = Buffer.from(this.words.buffer);
   }
 
   /** `high` is used only for a fixed64. */
   put(index: number, low: number, high = 0): void {
-    const at = index * this.width;
-    this.#view.setUint32(at, low, true);
-    if (this.width === 8) this.#view.setUint32(at + 4, high, true);
+    const { words } = this;
+    if (this.width === 4) words[index] = low;
+    else {
+      words[2 * index] = low;
+      words[2 * index + 1] = high;
+    }
   }
 
-  /** The first `length` values as encoded bytes. The result is a view that put() overwrites. */
+  /** Copies a column of the same width into `words`, which are much faster to read. */
+  load(column: Column): void {
+    this.#bytes.set(column.bytes);
+    if (!IS_LITTLE_ENDIAN) this.#bytes.subarray(0, column.length * this.width).swap32();
+  }
+
+  /** The first `length` values as encoded bytes. put() may overwrite the result. */
   first(length: number): Buffer {
-    return this.#bytes.subarray(0, length * this.width);
+    const bytes = this.#bytes.subarray(0, length * this.width);
+    return IS_LITTLE_ENDIAN ? bytes : Buffer.from(bytes).swap32();
   }
 
-  /** The first `length` values as a Column. The result is a view that put() overwrites. */
+  /** The first `length` values as a Column. put() may overwrite the result. */
   column(length: number): Column {
-    return new Column(this.#view, { at: 0, length, width: this.width });
+    return new Column(viewOf(this.first(length)), { at: 0, length, width: this.width });
   }
 }
 

@@ -12,10 +12,11 @@ import type { UnderWay } from '../../base/under-way.js';
 import { ACCESS, authorize, authorizeRequest, type Principal } from '../auth/access.js';
 import { type AuditEvent, REQUEST_HEADER, requestIdOf, summaryOf, callerFields } from '../auth/audit.js';
 import type { Authenticator, CallerContext } from '../auth/authenticator.js';
+import { MessageReader, ReceiveBudget } from '../message-reader.js';
+import { offerRawCall } from '../message-stream.js';
 import { errorToWire } from '../status.js';
 import type { PeerAddress } from './connection-limiter.js';
-import { encodingOf, readMessagesWith } from './grpc-internals.js';
-import { ReceiveBudget, MessageReader } from './message-reader.js';
+import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
 
 /** Maximum open calls and streams per server. */
@@ -291,7 +292,7 @@ class LimitedCall extends ServerInterceptingCall {
         if (this.#audit !== undefined) this.#requestId = requestIdOf(metadata.get(REQUEST_HEADER)[0]);
         if (!isAdmitted) return;
         const refusal = this.#limiter.refusalOf(this, metadata);
-        if (refusal === undefined) return listener.onReceiveMetadata(metadata);
+        if (refusal === undefined) return this.#admit(listener, metadata);
         isAdmitted = false;
         // The call was well-formed, so the caller is not penalized for the missing request.
         this.#limiter.onRequest(this);
@@ -329,6 +330,15 @@ class LimitedCall extends ServerInterceptingCall {
         `too many open calls: the limit is ${CALLS_OPEN_MAX} in total and ${CALLS_PER_ADDRESS_MAX} per address, plus one per connection`,
       );
     if (isAdmitted) this.#rejectIfCompressed();
+  }
+
+  /** A stream's messages may bypass the limiter only if it neither authorizes nor audits their content. */
+  #admit(listener: Listener, metadata: Metadata): void {
+    if (this.#isStream && this.#reader !== undefined && !this.#isSelfOnly && this.#audit === undefined) {
+      const onFirstMessage = (): void => this.#limiter.onRequest(this);
+      offerRawCall(metadata, { stream: http2StreamOf(this.#call), reader: this.#reader, abort: (reason) => this.abort(reason), onFirstMessage });
+    }
+    listener.onReceiveMetadata(metadata);
   }
 
   /** Compression is not supported, because a small request could expand to a large one in memory. */

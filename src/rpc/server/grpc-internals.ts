@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events';
-import type { Http2Server, ServerHttp2Stream } from 'node:http2';
+import type { Http2Server, Http2Stream, ServerHttp2Stream } from 'node:http2';
 import type { Socket } from 'node:net';
+import { Duplex } from 'node:stream';
 import {
   type ChannelCredentials,
   Server,
@@ -16,7 +17,7 @@ export const GRPC_TESTED = '1.14.7';
 
 /** Explains to operators what is lost if the internals of grpc-js differ from those of GRPC_TESTED. */
 export const FALLBACK_LIMITATIONS =
-  'unary calls cost three times as much; compressed requests are accepted; a deadline of more than 24 days expires immediately; connections close without GOAWAY when a certificate expires; ' +
+  'unary calls and frames cost more CPU time; compressed requests are accepted; a deadline of more than 24 days expires immediately; connections close without GOAWAY when a certificate expires; ' +
   "no limits on headers (beyond Node's own), on the total size of incomplete messages, on immediately reset calls, or on PING and SETTINGS frames";
 
 /** The private members of a grpc-js server that have no public equivalent. */
@@ -36,12 +37,32 @@ interface CallInternals {
   /** The declared compression of the requests; 'identity' means none. */
   readonly incomingEncoding: string;
   decoder: Decoder;
+  readonly stream: Http2Stream;
+}
+
+/** The layers of a grpc-js client call: intercepting, resolving, retrying, load-balancing and subchannel call. */
+interface ClientInternals {
+  readonly call?: { readonly call?: { readonly child?: { readonly underlyingCalls?: readonly AttemptInternals[] } } };
+}
+
+interface AttemptInternals {
+  readonly nextMessageToSend?: unknown;
+  readonly call?: { readonly child?: { readonly http2Stream?: Http2Stream; readonly httpStatusCode?: unknown } };
+}
+
+/** The only attempt of a client's call. */
+export interface ClientAttempt {
+  readonly stream: Http2Stream;
+  /** How many messages grpc-js has written to `stream`. */
+  readonly sentCount: () => number;
+  /** Passes received data to grpc-js. */
+  readonly receive: (data: Buffer) => void;
 }
 
 /** Caches hasInternals(). */
 let isFound: boolean | undefined;
 
-/** Whether the four accessors below work with the installed grpc-js. They are used all together or not at all. */
+/** Whether the accessors for servers work with the installed grpc-js. They are used all together or not at all. */
 export function hasInternals(): boolean {
   isFound ??= probeInternals((options) => new Server(options));
   return isFound;
@@ -65,6 +86,24 @@ export function encodingOf(call: ServerInterceptingCallInterface): string {
 /** Replaces the decoder of a call. Must be called before any data arrives. */
 export function readMessagesWith(call: ServerInterceptingCallInterface, decoder: Decoder): void {
   (call as unknown as CallInternals).decoder = decoder;
+}
+
+export function http2StreamOf(call: ServerInterceptingCallInterface): Http2Stream {
+  return (call as unknown as CallInternals).stream;
+}
+
+/**
+ * Returns `undefined` unless grpc-js has the layers of GRPC_TESTED, the server has accepted the call, and grpc-js has
+ * read none of its data yet.
+ */
+export function attemptOf(call: object): ClientAttempt | undefined {
+  const attempts = (call as ClientInternals).call?.call?.child?.underlyingCalls;
+  const attempt = attempts?.length === 1 ? attempts[0] : undefined;
+  const { http2Stream: stream, httpStatusCode } = attempt?.call?.child ?? {};
+  if (!(stream instanceof Duplex) || stream.readableDidRead || httpStatusCode !== 200 || typeof attempt?.nextMessageToSend !== 'number')
+    return undefined;
+  const [receive, surplus] = stream.listeners('data') as ClientAttempt['receive'][];
+  return receive === undefined || surplus !== undefined ? undefined : { stream, receive, sentCount: () => Number(attempt.nextMessageToSend) };
 }
 
 /**
@@ -99,7 +138,7 @@ export function probeInternals(make: (options: ServerOptions) => Server): boolea
     };
     stream.emit('data', Buffer.alloc(1));
     stream.emit('close');
-    return readBytes === 1;
+    return readBytes === 1 && Object.is(call.stream, stream);
   } catch {
     // This grpc-js needs something from the fake call that the tested version does not.
     return false;

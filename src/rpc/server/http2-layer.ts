@@ -1,19 +1,38 @@
-import type { IncomingHttpHeaders, ServerHttp2Session, ServerHttp2Stream } from 'node:http2';
+import { constants, type Http2Server, type IncomingHttpHeaders, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2';
 import type { Server } from '@grpc/grpc-js';
-import { type Clock, nextTurn } from '../../base/clock.js';
+import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
 import { FAULTS_MAX } from './abuse-tracker.js';
 import type { CallLimiter } from './call-limiter.js';
 import type { PeerAddress } from './connection-limiter.js';
 import { http2ServersOf, noteStream } from './grpc-internals.js';
-import { CALLS_TURN_MS, guardStreams, watchProtocolErrors, watchControlFrames, watchStreamResets } from './http2-guard.js';
 import type { Service } from './service.js';
-import { UnaryFastPath } from './unary.js';
+import { timeoutMsOf, UnaryFastPath } from './unary.js';
 
 /** Maximum header size per call (RFC 9113, 6.5.2); enough for a path, a deadline, a token and a trace. */
 export const HEADERS_MAX_BYTES = 16 * 1024;
 /** The penalty for violating HTTP/2 itself, which no real library does. */
 const PROTOCOL_ERROR_FAULTS = 16;
+
+/**
+ * Maximum PING and SETTINGS frames per connection in one turn of the event loop. Each is acknowledged in the same turn
+ * and real clients keep only one PING in flight, so they stay far below this on any link.
+ */
+export const CONTROL_FRAMES_PER_TURN_MAX = 32;
+
+/**
+ * Maximum header fields per call; enough for gRPC, a token and a trace. Each field costs far more than its bytes, and
+ * this limit also binds clients that have not acknowledged the header size limit.
+ */
+export const HEADER_FIELDS_MAX = 48;
+
+/** The time budget for starting calls in one turn of the event loop. Further calls are queued fairly by address. */
+export const CALLS_TURN_MS = 2;
+/**
+ * Maximum queued calls, each of which may buffer 64 KiB. Further calls are refused before they start, so the client may
+ * retry them (RFC 9113, 8.7).
+ */
+export const CALLS_WAITING_MAX = 2_048;
 
 export interface LayerOptions {
   readonly clock: Clock;
@@ -53,4 +72,86 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
     });
     guardStreams(http2, { clock, queue, tryServe, onStreamReset: penalize });
   }
+}
+
+export interface StreamGuardOptions {
+  readonly clock: Pick<Clock, 'nowMs'>;
+  readonly queue: FairQueue;
+  /** Returns true if it serves the call in place of grpc-js. */
+  readonly tryServe: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => boolean;
+  /** Called when a peer has reset a queued call. */
+  readonly onStreamReset: (peer: PeerAddress) => void;
+}
+
+/**
+ * Filters streams before grpc-js sees them. Drops streams that were reset immediately (CVE-2023-44487), which grpc-js
+ * would start at great cost and never report as ended. Rejects streams with too many headers. Starts the rest a few at
+ * a time, because ten thousand calls in one turn would block the event loop for half a second.
+ */
+export function guardStreams(server: Http2Server, { clock, queue, tryServe, onStreamReset }: StreamGuardOptions): void {
+  const listeners = server.listeners('stream');
+  const begin = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders, rest: readonly unknown[]): void => {
+    if (tryServe(stream, headers)) return;
+    shortenTimeout(headers);
+    for (const listener of listeners) listener.call(server, stream, headers, ...rest);
+  };
+  server.removeAllListeners('stream');
+  server.on('stream', (stream, headers, ...rest) => {
+    if (isReset(stream)) return;
+    if (Object.keys(headers).length > HEADER_FIELDS_MAX) return refuse(stream, constants.NGHTTP2_ENHANCE_YOUR_CALM);
+    if (queue.tryStart(clock.nowMs())) return begin(stream, headers, rest);
+    if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
+    // The stream may fail while it is queued and has no other listener.
+    stream.on('error', () => undefined);
+    const { remoteAddress, remotePort } = stream.session?.socket ?? {};
+    queue.enqueue(() => {
+      if (isReset(stream)) onStreamReset({ remoteAddress, remotePort });
+      else begin(stream, headers, rest);
+    }, remoteAddress ?? '');
+  });
+}
+
+/** A stream that was opened and reset within one socket read is already closed when Node emits it. */
+function isReset({ destroyed, closed }: ServerHttp2Stream): boolean {
+  return destroyed || closed;
+}
+
+/** grpc-js treats a timeout of 2^31 ms or more as expired. Capping it is safe because no connection lasts that long. */
+function shortenTimeout(headers: IncomingHttpHeaders): void {
+  const timeoutMs = timeoutMsOf(headers);
+  if (timeoutMs !== Infinity && timeoutMs > TIMER_MAX_MS) headers['grpc-timeout'] = `${Math.floor(TIMER_MAX_MS / 1_000)}S`;
+}
+
+function refuse(stream: ServerHttp2Stream, code: number): void {
+  // Closing with an error code emits 'error', which needs a listener.
+  stream.on('error', () => stream.destroy());
+  stream.close(code);
+}
+
+/** Reports each immediately reset stream. It listens on the session because such a stream no longer refers to it. */
+export function watchStreamResets(session: ServerHttp2Session, onStreamReset: () => void): void {
+  session.on('stream', (stream) => {
+    if (isReset(stream)) onStreamReset();
+  });
+}
+
+/** Reports a connection that ends because the peer violated HTTP/2, as opposed to disconnecting. */
+export function watchProtocolErrors(session: ServerHttp2Session, onViolation: () => void): void {
+  session.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code === 'ERR_HTTP2_ERROR') onViolation();
+  });
+}
+
+/** Calls `onFlood` once if a connection exceeds CONTROL_FRAMES_PER_TURN_MAX. */
+export function watchControlFrames(session: ServerHttp2Session, clock: Clock, onFlood: () => void): void {
+  let frameCount = 0;
+  let isReported = false;
+  const onFrame = (): void => {
+    frameCount += 1;
+    if (frameCount === 1) clock.defer(() => (frameCount = 0));
+    if (frameCount <= CONTROL_FRAMES_PER_TURN_MAX || isReported) return;
+    isReported = true;
+    onFlood();
+  };
+  session.on('ping', onFrame).on('remoteSettings', onFrame);
 }

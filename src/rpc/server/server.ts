@@ -8,6 +8,7 @@ import { splitAddress } from '../../model/address.js';
 import type { AuditEvent } from '../auth/audit.js';
 import type { Authenticator } from '../auth/authenticator.js';
 import { TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
+import { RESPONSE_BYTES_MAX } from '../limits.js';
 import { AbuseTracker } from './abuse-tracker.js';
 import { CallLimiter } from './call-limiter.js';
 import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_GRACE_MS, MAX_CONNECTION_AGE_MS, sendGoAway } from './connection-age.js';
@@ -16,8 +17,6 @@ import { hasInternals } from './grpc-internals.js';
 import { installHttp2Layer } from './http2-layer.js';
 import { type CallStats, type MethodCounts, sumMethods } from './method-stats.js';
 import type { Service } from './service.js';
-
-const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
 
 /** The default for `maxRequestBytes`. */
 const REQUEST_BYTES_MAX = 4 * 1024 * 1024;

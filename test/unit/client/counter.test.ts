@@ -164,18 +164,22 @@ describe('client/counter', () => {
       expect(violations.map(({ key, seq }) => [key, seq])).to.deep.equal([['a', 4n]]);
     });
 
-    it('rejects an answer from an earlier epoch of its section', async () => {
-      cluster.table = withKeys(1);
-      cluster.script = [{ seq: 4n, epoch: 2n }, { seq: 5n }, { seq: 6n, epoch: 2n }];
-      expect([await next('a'), await next('a')]).to.deep.equal([4n, 6n]);
-    });
+    for (const reply of ['partial', 'whole']) {
+      it(`rejects an answer from an earlier epoch of its section, in a ${reply} reply`, async () => {
+        cluster.answersWholeFrames = reply === 'whole';
+        cluster.table = withKeys(1);
+        cluster.script = [{ seq: 4n, epoch: 2n }, { seq: 5n }, { seq: 6n, epoch: 2n }];
+        expect([await next('a'), await next('a')]).to.deep.equal([4n, 6n]);
+      });
 
-    it('shares neither floor nor order with any uid', async () => {
-      // In a frame, slot 0 of the first key slots looks like the uid 2^32.
-      cluster.table = { ...withKeys(1), geometry: { firstUid: 2n ** 32n, lastUid: 2n ** 32n + 199n, uidsPerSection: 100 } };
-      cluster.script = [{ seq: 9n }, { seq: 1n }];
-      expect([await next('a'), await cluster.after(cluster.client.next(2 ** 32)), violations]).to.deep.equal([9n, 1n, []]);
-    });
+      it(`shares neither floor nor order with any uid, in a ${reply} reply`, async () => {
+        cluster.answersWholeFrames = reply === 'whole';
+        // In a frame, slot 0 of the first key slots looks like the uid 2^32.
+        cluster.table = { ...withKeys(1), geometry: { firstUid: 2n ** 32n, lastUid: 2n ** 32n + 199n, uidsPerSection: 100 } };
+        cluster.script = [{ seq: 9n }, { seq: 1n }];
+        expect([await next('a'), await cluster.after(cluster.client.next(2 ** 32)), violations]).to.deep.equal([9n, 1n, []]);
+      });
+    }
 
     it('accepts another hash only from a new generation', async () => {
       const versions: unknown[] = [];

@@ -37,6 +37,8 @@ export class ScriptedCluster {
   hasWatch = true;
   /** The results of the next operations. 'lost' gets no reply. */
   script: (Result | 'lost')[] = [];
+  /** If true, a reply omits its places, which requires frames of one operation. */
+  answersWholeFrames = false;
   /** Answers once the script has run out. */
   answer: (op: SeenOp) => Result | 'lost' = () => 'lost';
 
@@ -93,7 +95,7 @@ export class ScriptedCluster {
         if (result === 'lost') continue;
         const { seq, kind, durationMs = 0, stable = 0n, epoch = 1n } = result;
         const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable] };
-        this.clock.defer(() => stream.reply({ id: frame.id, places: [at], seqs: [seq], epoch, ...details }));
+        this.clock.defer(() => stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, ...details }));
       }
     };
     return stream;

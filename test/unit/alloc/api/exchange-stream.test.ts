@@ -141,7 +141,7 @@ describe('ExchangeStream', () => {
       fixture.store.push();
       send([{ uid: 9_999n }, { uid: 5n }, { uid: 1_005n }, { uid: 6n }, { uid: 2_500n }]);
       const { epochs } = stream.replies[1]!;
-      expect([0, 1, 2, 3, 4].map((at) => epochs!.big(at))).to.deep.equal([1n, 1n, 3n, 1n, 0n]);
+      expect([0, 1, 2, 3, 4].map((at) => epochs!.big(at))).to.deep.equal([0n, 1n, 3n, 1n, 0n]);
     });
 
     it('brings the table to a caller whose own is older, and what changed since to one who had it', () => {

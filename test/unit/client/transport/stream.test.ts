@@ -392,6 +392,7 @@ const HANDLER: ReplyHandler = {
   versions: () => ({ routingVersion: NO_VERSION, heardVersion: NO_VERSION }),
   onReply: () => undefined,
   validate: () => undefined,
+  acceptAll: () => true,
   returnCount: () => 0,
   refusal: errorFromDetail,
   onFailure: (error) => error,

@@ -11,9 +11,9 @@ import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/a
 import { REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
 import { EXPIRY_CHECK_EVERY_MS, GOAWAY_DELIVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
 import { FULL_CONNECTIONS_PER_ADDRESS_MAX, PREFACE_TIMEOUT_MS, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/connection-limiter.js';
-import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-guard.js';
+import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-layer.js';
 import { HEADERS_MAX_BYTES } from '../../../../src/rpc/server/http2-layer.js';
-import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/server/message-reader.js';
+import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { callHeaders, FLAGS, frame, headerFrames, PREFACE as PREFACE_BYTES, TYPES } from '../../../security/raw-http2.js';

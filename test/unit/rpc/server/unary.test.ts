@@ -7,7 +7,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { type HandlerCall, Handlers } from '../../../../src/rpc/server/service.js';
-import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary-call.js';
+import { DISCARD_MAX_MS } from '../../../../src/rpc/server/unary.js';
 import { callHeaders, FLAGS, frame, PREFACE, TYPES } from '../../../security/raw-http2.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import type { Answer } from '../fixture.js';

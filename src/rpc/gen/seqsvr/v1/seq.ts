@@ -535,7 +535,7 @@ export interface OpsReply {
   places: number[];
   /** The section epoch that all results share. 0 if `epochs` is set or no operation succeeded. */
   epoch: bigint;
-  /** The section epoch of each result. Empty: `epoch` applies to all. */
+  /** The section epoch of each result; meaningless for a failed operation. Empty: `epoch` applies to all. */
   epochs: bigint[];
   /**
    * For each result, the first number handed out. For a count of 0, the last number handed out before, or 0 if there is

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { constants, type Http2Server } from 'node:http2';
 import { expect } from 'chai';
 import { FairQueue } from '../../../../src/base/scheduler.js';
-import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-guard.js';
+import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 /** As Node tells of a call. */

@@ -1,4 +1,4 @@
-import { assert } from '../../base/assert.js';
+import { assert } from '../base/assert.js';
 
 /** Maximum bytes of incomplete messages per server, unless LARGEST_AT_ONCE requires more. */
 export const RECEIVE_BUDGET_BYTES = 32 * 1024 * 1024;
@@ -64,8 +64,8 @@ export class MessageReader {
   }
 
   /**
-   * Returns a copy of each message that `data` completes, including its prefix. Throws if a prefix declares too large a
-   * message, which grpc-js reports as RESOURCE_EXHAUSTED.
+   * Returns each message that `data` completes, including its prefix; `data` must not change afterwards. Throws if a
+   * prefix declares too large a message, which grpc-js reports as RESOURCE_EXHAUSTED.
    */
   write(data: Buffer): Buffer[] {
     const messages: Buffer[] = [];
@@ -73,9 +73,10 @@ export class MessageReader {
       if (this.#filled === 0 && data.length - at >= PREFIX_BYTES) {
         const length = this.#lengthAt(data, at);
         if (at + length <= data.length) {
-          const message = Buffer.allocUnsafe(length);
-          at += data.copy(message, 0, at, at + length);
-          messages.push(message);
+          const view = length === data.length ? data : data.subarray(at, at + length);
+          // A message may be kept for long. It must not retain much more than a copy from the buffer pool would.
+          messages.push(data.buffer.byteLength <= Buffer.poolSize + 2 * length ? view : Buffer.from(view));
+          at += length;
           continue;
         }
         this.#length = length;
@@ -142,4 +143,12 @@ export class MessageReader {
     if (length > messageBytesMax) throw new Error(`a message has at most ${messageBytesMax} bytes here, got ${length}`);
     return PREFIX_BYTES + length;
   }
+}
+
+/** Writes an uncompressed message with its prefix into `target`, which has exactly that size, and returns `target`. */
+export function writeMessage(body: Uint8Array, target: Buffer): Buffer {
+  target[0] = 0;
+  target.writeUInt32BE(body.length, 1);
+  target.set(body, PREFIX_BYTES);
+  return target;
 }

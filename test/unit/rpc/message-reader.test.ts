@@ -1,6 +1,6 @@
 import { expect } from 'chai';
-import { ReceiveBudget, RECEIVE_BUDGET_BYTES, MessageReader } from '../../../../src/rpc/server/message-reader.js';
-import { SeededRandom } from '../../seeded-random.js';
+import { ReceiveBudget, RECEIVE_BUDGET_BYTES, MessageReader } from '../../../src/rpc/message-reader.js';
+import { SeededRandom } from '../seeded-random.js';
 
 const MIB = 1024 * 1024;
 
@@ -40,8 +40,8 @@ describe('MessageReader', () => {
     }
   });
 
-  it('are no part of what they came in, which may be large', () => {
-    const bytes = Buffer.concat([message(3), message(4)]);
+  it('do not retain a much larger buffer that they came in', () => {
+    const bytes = Buffer.concat([message(3), message(10_000)]);
     const [first] = reader('one').write(bytes);
     bytes.fill(0xff);
     expect(first?.equals(message(3))).to.equal(true);

@@ -1,0 +1,178 @@
+import { EventEmitter, once } from 'node:events';
+import { createServer, type ServerHttp2Stream } from 'node:http2';
+import type { AddressInfo } from 'node:net';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { gzipSync } from 'node:zlib';
+import { status } from '@grpc/grpc-js';
+import { expect } from 'chai';
+import { systemClock as clock } from '../../../src/base/clock.js';
+import { GrpcChannel } from '../../../src/rpc/client/channel.js';
+import { exchangeCall } from '../../../src/rpc/codec/exchange.js';
+import { asIs } from '../../../src/rpc/codec/protobuf.js';
+import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
+import { ClientMessages, type MessageStream, serverMessages, UNSENT_MESSAGES_MAX } from '../../../src/rpc/message-stream.js';
+import { GrpcServer } from '../../../src/rpc/server/server.js';
+import { Handlers } from '../../../src/rpc/server/service.js';
+
+const SIZES = [3_000, 0, 1, 600, 8_000, 16_384, 32_763, 32_764, 70_000];
+
+/** Records what one end of a stream receives. */
+class Inbox extends EventEmitter {
+  readonly messages: Buffer[] = [];
+  isEnded = false;
+  readonly decode = asIs;
+  readonly onMessage = (message: Buffer) => this.emit('message', message, this.messages.push(message));
+  readonly onDrain = () => this.emit('drain');
+  readonly onEnd = () => this.emit('end', (this.isEnded = true));
+
+  async received(count: number): Promise<void> {
+    while (this.messages.length < count) await once(this, 'message');
+  }
+}
+
+describe('a message stream', () => {
+  const cleanUps: (() => unknown)[] = [];
+  /** The messages that grpc-js has handled, at either end. */
+  let grpcCount = 0;
+  const counted = (bytes: Buffer) => {
+    grpcCount += 1;
+    return bytes;
+  };
+  const method = {
+    ...exchangeCall,
+    requestSerialize: counted,
+    requestDeserialize: counted,
+    responseSerialize: counted,
+    responseDeserialize: counted,
+  };
+
+  afterEach(() => {
+    for (const cleanUp of cleanUps.splice(0)) cleanUp();
+    grpcCount = 0;
+  });
+
+  async function serve(inboxOf = () => new Inbox(), answer = (message: Buffer, stream: MessageStream): unknown => stream.write(message)) {
+    const exchange = new Handlers({ clock, onBug: (error) => expect.fail(String(error)) }).duplex<Buffer, Buffer>((call) => {
+      const inbox = inboxOf();
+      const stream = serverMessages(call, inbox);
+      inbox.on('message', (message) => answer(message, stream)).on('end', () => call.end());
+    });
+    const server = await GrpcServer.start({
+      address: '127.0.0.1:0',
+      clock,
+      services: [{ definition: { exchange: method }, implementation: { exchange } }],
+    });
+    cleanUps.push(() => server.cut());
+    return server;
+  }
+
+  async function serveHttp2(answer: (stream: ServerHttp2Stream) => void) {
+    const server = createServer().on('stream', (stream) => answer(stream.on('error', () => stream.destroy())));
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    cleanUps.push(() => server.close());
+    return { address: `127.0.0.1:${(server.address() as AddressInfo).port}` };
+  }
+
+  function open({ address }: { address: string }) {
+    const channel = new GrpcChannel({ address, clock });
+    const call = channel.duplexStream(method);
+    const inbox = new Inbox();
+    const code = new Promise((resolve) => call.on('error', () => undefined).on('status', (ended) => resolve(ended.code)));
+    cleanUps.push(
+      () => call.cancel(),
+      () => channel.close(),
+    );
+    return { call, inbox, code, stream: new ClientMessages(call, inbox) };
+  }
+
+  it("bypasses grpc-js at both ends, except for the client's first message", async () => {
+    const server = await serve();
+    const { stream, inbox } = open(server);
+    for (let count = 1; count <= 5; count++) {
+      stream.write(Buffer.of(count));
+      await inbox.received(count);
+    }
+    expect(grpcCount).to.equal(1);
+    expect(server.underWay).to.include({ unfinishedRequests: 0, requestBytes: 0 });
+  });
+
+  it('keeps messages of all sizes intact and in order, on streams that write at the same time', async () => {
+    const server = await serve();
+    const clients = [open(server), open(server), open(server)];
+    const scratch = Buffer.alloc(Math.max(...SIZES));
+    const messageOf = (client: number, at: number) => scratch.subarray(0, SIZES[at % SIZES.length]).fill(`${client} ${at};`);
+    for (let at = 0; at < 100; at++) {
+      for (const [client, { stream }] of clients.entries()) stream.write(messageOf(client, at));
+      // The first reply comes while grpc-js still holds a backlog. Later the streams are idle before every second write.
+      if (at === 30) for (const { inbox } of clients) await inbox.received(1);
+      if (at > 50 && at % 2 === 1) for (const { inbox } of clients) await inbox.received(at + 1);
+    }
+    for (const [client, { inbox, call, code }] of clients.entries()) {
+      expect(inbox.messages.findIndex((message, at) => !message.equals(messageOf(client, at)))).to.equal(-1);
+      call.end();
+      expect(await code).to.equal(status.OK);
+    }
+  });
+
+  it('delivers neither messages nor the end while paused', async () => {
+    const served = new Inbox();
+    let paused: MessageStream | undefined;
+    const server = await serve(
+      () => served,
+      (message, stream) => (message.length === 0 ? stream.write(message) : (paused = stream).pause()),
+    );
+    const { stream, inbox, call, code } = open(server);
+    stream.write(Buffer.of());
+    await inbox.received(1);
+    for (let count = 2; count <= 6; count++) stream.write(Buffer.of(count));
+    call.end();
+    for (let count = 2; count <= 6; count++) {
+      await served.received(count);
+      for (let turn = 0; turn < 20; turn++) await nextTurn();
+      paused!.resume();
+      expect(served.messages).to.have.length(count);
+      if (count < 6) expect(served.isEnded).to.equal(false);
+    }
+    expect(await code).to.equal(status.OK);
+  });
+
+  it('is full with a few tiny messages, and says when they are sent', async () => {
+    const { stream, inbox } = open(await serve());
+    stream.write(Buffer.of(0));
+    await inbox.received(1);
+    const answers = Array.from({ length: UNSENT_MESSAGES_MAX }, () => stream.write(Buffer.of(1)));
+    expect(answers.indexOf(false)).to.equal(UNSENT_MESSAGES_MAX - 1);
+    await once(inbox, 'drain');
+    expect(stream.write(Buffer.of(2))).to.equal(true);
+  });
+
+  it('reads replies that a proxy has compressed', async () => {
+    const zipped = gzipSync('hello');
+    const message = writeMessage(zipped, Buffer.alloc(PREFIX_BYTES + zipped.length)).fill(1, 0, 1);
+    const proxy = await serveHttp2((stream) => {
+      stream.respond({ 'content-type': 'application/grpc', 'grpc-encoding': 'gzip' });
+      stream.on('data', () => stream.write(Buffer.concat([message, message])));
+    });
+    const { stream, inbox } = open(proxy);
+    for (const count of [2, 4]) {
+      stream.write(Buffer.of(1));
+      await inbox.received(count);
+    }
+    expect(inbox.messages.join()).to.equal('hello,hello,hello,hello');
+  });
+
+  for (const [httpStatus, expected] of [
+    [200, status.RESOURCE_EXHAUSTED],
+    [503, status.UNAVAILABLE],
+  ] as const) {
+    it(`ends with ${status[expected]} on a web page with the status ${httpStatus}`, async () => {
+      const proxy = await serveHttp2((stream) => {
+        stream.respond({ ':status': httpStatus });
+        stream.write('<html></html>');
+      });
+      const { code, inbox } = open(proxy);
+      expect(await code).to.equal(expected);
+      expect(inbox.messages).to.deep.equal([]);
+    });
+  }
+});
