@@ -2,10 +2,12 @@
 import { createHash } from 'node:crypto';
 import { cpSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { build } from 'esbuild';
+import { BUNDLED_NOUNS } from '../bin/bundles.cjs';
 
-/** The commands that get a bundle of their own. Each adds 50 to 130 kB to the package. */
-const BUNDLED_NOUNS = ['seq', 'version'];
+/** These packages and their dependencies are bundled. A bundle does not run if a user installs other versions of them. */
+const BUNDLED_PACKAGES = { seq: ['yargs', '@grpc/grpc-js', '@opentelemetry/api'], version: ['yargs'] };
 
 /**
  * Writes `main.js` and its chunks into `folder`, from the program that is built in `dist`. This bundle is only for
@@ -32,7 +34,7 @@ export async function bundleProgram({ dist, folder }) {
 }
 
 /**
- * Writes `commands/NOUN.cjs` into `dist`, and beside it the manifest by which src/cli/main.ts tells whether the bundle
+ * Writes `commands/NOUN.cjs` into `dist`, and beside it the manifest by which bin/bundles.cjs tells whether the bundle
  * is up to date. The package ships both.
  */
 export async function bundleCommands(dist) {
@@ -51,25 +53,33 @@ async function bundleCommand({ dist, noun }) {
     platform: 'node',
     // Node loads CommonJS faster, and so the CommonJS builds of the packages that stay outside.
     format: 'cjs',
+    // Take the files that Node would load, not a package's build for bundlers.
+    conditions: [],
+    // A script from a code cache cannot call import().
+    supported: { 'dynamic-import': false },
     minifyWhitespace: true,
     lineLimit: 200,
     define: { 'import.meta.url': 'bundleUrl' },
     banner: { js: "'use strict'; const bundleUrl = require('node:url').pathToFileURL(__filename).href;" },
-    plugins: [lazyHelpLayout(), onlyCommand({ dist, noun }), recordContents(contents)],
+    plugins: [lazyHelpLayout(), installedProtos(), onlyCommand({ dist, noun }), recordContents(contents)],
     metafile: true,
     logLevel: 'error',
   });
-  const inputs = Object.keys(metafile.inputs);
-  const folders = new Set(inputs.flatMap((input) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(input) ?? []));
-  const packages = [...folders].map((folder) => readPackage(resolve(dist, folder)));
-  const notices = packages.map(({ name, version, licence }) => `\n/*! This file contains ${name} ${version}.\n\n${licence}\n*/\n`);
+  const packages = packagesIn(metafile.inputs, dist);
+  const notices = packages.map(noticeOf);
   writeFileSync(join(dist, bundle), notices.join(''), { flag: 'a' });
 
-  const modules = inputs.filter((input) => input.startsWith('src/'));
+  const modules = Object.keys(metafile.inputs).filter((input) => input.startsWith('src/'));
   const hash = createHash('sha256').update(readFileSync(join(dist, bundle)));
   for (const module of modules) hash.update(contents.get(join(dist, module)));
-  const versions = Object.fromEntries(packages.map(({ name, version }) => [name, version]));
-  const manifest = { files: [bundle, ...modules], sha256: hash.digest('hex'), packages: versions };
+  for (const { folder, files } of packages) for (const file of files) hash.update(readFileSync(join(folder, file), 'utf8'));
+  const { NOUNS } = await import(pathToFileURL(join(dist, 'src', 'cli', 'command-tree.js')).href);
+  const manifest = {
+    otherNouns: Object.keys(NOUNS).filter((other) => other !== noun),
+    modules,
+    packages: packages.map(({ name, importer, files }) => ({ name, importer, files: [...files] })),
+    sha256: hash.digest('hex'),
+  };
   writeFileSync(join(dist, 'commands', `${noun}.json`), JSON.stringify(manifest));
 }
 
@@ -85,24 +95,35 @@ function lazyHelpLayout() {
     ["import cliui from 'cliui'", "const cliui = (options) => require('cliui')(options);"],
     ["import stringWidth from 'string-width';", "const stringWidth = (text) => require('string-width').default(text);"],
   ];
+  return editing({ name: 'lazy-help-layout', filter: /yargs.lib.platform-shims.esm\.mjs$/, edits });
+}
+
+/** Makes grpc-js find its .proto files and their loader, which it rarely needs, from the place where it is installed. */
+function installedProtos() {
+  const installed = "require('node:module').createRequire(__filename).resolve('@grpc/grpc-js')";
+  const edits = [
+    ['__dirname', `require('node:path').dirname(${installed})`],
+    ["require('@grpc/proto-loader')", `require('node:module').createRequire(${installed})('@grpc/proto-loader')`],
+  ];
+  return editing({ name: 'installed-protos', filter: /grpc-js.build.src.(channelz|orca)\.js$/, edits });
+}
+
+function editing({ name, filter, edits }) {
   const load = ({ path }) => {
     let contents = readFileSync(path, 'utf8');
     for (const [text, replacement] of edits) {
-      if (!contents.includes(text)) throw new Error(`${path} no longer contains "${text}"; adapt scripts/bundle.mjs to this yargs`);
+      if (!contents.includes(text)) throw new Error(`${path} no longer contains "${text}"; adapt scripts/bundle.mjs to this version`);
       contents = contents.replaceAll(text, replacement);
     }
     return { contents };
   };
-  return { name: 'lazy-help-layout', setup: (bundler) => bundler.onLoad({ filter: /yargs.lib.platform-shims.esm\.mjs$/ }, load) };
+  return { name, setup: (bundler) => bundler.onLoad({ filter }, load) };
 }
 
-/**
- * Leaves out the other commands, and every package but yargs. The packages that read from the network must remain the
- * installed ones, which users audit and update.
- */
+/** Leaves out the other commands, and every package but BUNDLED_PACKAGES. */
 function onlyCommand({ dist, noun }) {
   const locate = ({ path, importer, kind }) => {
-    if (!importer.startsWith(join(dist, 'src')) || path === 'yargs') return undefined;
+    if (!importer.startsWith(join(dist, 'src')) || BUNDLED_PACKAGES[noun].includes(path)) return undefined;
     if (!path.startsWith('.')) return { external: true, sideEffects: false };
     const other = /[\\/]cli[\\/]commands[\\/]([\w-]+)\.js$/.exec(resolve(importer, '..', path))?.[1] ?? noun;
     return kind === 'dynamic-import' && other !== noun ? { external: true, path: `../src/cli/commands/${other}.js` } : undefined;
@@ -117,6 +138,31 @@ function recordContents(contents) {
     return { contents: contents.get(path) };
   };
   return { name: 'record-contents', setup: (bundler) => bundler.onLoad({ filter: /\.js$/ }, load) };
+}
+
+/** Lists the bundled packages with their files. Each comes after its `importer`, which is absent if our code imports it. */
+function packagesIn(inputs, dist) {
+  const packages = new Map();
+  const importers = new Map([['src/cli/program.js', undefined]]);
+  for (const [input, importer] of importers) {
+    const [, path, file] = /^(.*node_modules\/(?:@[^/]+\/)?[^/]+)\/(.+)/.exec(input) ?? [];
+    if (path !== undefined && !packages.has(path)) {
+      const folder = resolve(dist, path);
+      packages.set(path, { ...readPackage(folder), folder, importer, files: new Set(['package.json']) });
+    }
+    const owner = packages.get(path);
+    owner?.files.add(file);
+    for (const imported of inputs[input].imports) {
+      if (!imported.external && !importers.has(imported.path)) importers.set(imported.path, owner?.name);
+    }
+  }
+  return [...packages.values()];
+}
+
+/** The Apache licence names no holder, so this also keeps the copyright lines of the files, which esbuild removes. */
+function noticeOf({ name, version, licence, folder, files }) {
+  const holders = new Set([...files].flatMap((file) => readFileSync(join(folder, file), 'utf8').match(/(?<=^ \* )Copyright [^*\n]+/gm) ?? []));
+  return `\n/*! This file contains ${name} ${version}, changed by bundling.\n\n${[...holders, licence].join('\n')}\n*/\n`;
 }
 
 function readPackage(folder) {

@@ -8,17 +8,20 @@ COPY package.json package-lock.json .npmrc ./
 RUN npm ci --include=dev --no-audit --no-fund
 COPY tsconfig.json LICENSE ./
 COPY src src
-COPY scripts/assets.mjs scripts/
+COPY bin bin
+COPY scripts/assets.mjs scripts/bundle.mjs scripts/code-cache.mjs scripts/
 COPY docs/runbooks docs/runbooks
-RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs && chmod 755 dist/src/cli/main.js && find dist -name '*.map' -delete
+RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs && chmod 755 dist/src/cli/main.js bin/seqsvr bin/seqctl && find dist -name '*.map' -delete
+RUN node -e "import('./scripts/bundle.mjs').then((bundler) => bundler.bundleCommands('dist'))"
 RUN npm prune --omit=dev --no-audit --no-fund
 # Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
-RUN mkdir -p /image/opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
-  && cp -r package.json LICENSE node_modules /image/opt/seqsvr/ \
-  && cp -r dist/src /image/opt/seqsvr/dist/ \
-  && ln -s /opt/seqsvr/dist/src/cli/main.js /image/usr/local/bin/seqsvr \
-  && ln -s /opt/seqsvr/dist/src/cli/main.js /image/usr/local/bin/seqctl
-COPY deploy/docker/healthcheck.mjs deploy/hand-over.mjs /image/opt/seqsvr/deploy/
+RUN mkdir -p /opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
+  && cp -r package.json LICENSE bin node_modules /opt/seqsvr/ \
+  && cp -r dist/src dist/commands /opt/seqsvr/dist/ \
+  && ln -s /opt/seqsvr/bin/seqsvr /opt/seqsvr/bin/seqctl /image/usr/local/bin/
+# A code cache is valid only at the path where it was written.
+RUN node scripts/code-cache.mjs /opt/seqsvr
+COPY deploy/docker/healthcheck.mjs deploy/hand-over.mjs /opt/seqsvr/deploy/
 
 FROM ${NODE_IMAGE}
 LABEL org.opencontainers.image.title="seqsvr" \
@@ -26,6 +29,7 @@ LABEL org.opencontainers.image.title="seqsvr" \
   org.opencontainers.image.licenses="Apache-2.0"
 ENV NODE_ENV=production
 COPY --from=build /image/ /
+COPY --from=build /opt/seqsvr/ /opt/seqsvr/
 COPY --from=build --chown=65532:65532 /data/ /var/lib/seqsvr/
 # The user is numeric because Kubernetes cannot verify runAsNonRoot for a name.
 USER 65532:65532

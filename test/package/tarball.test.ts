@@ -65,7 +65,7 @@ describe('the package, as npm pack makes it', function () {
     const { paths, sizeBytes, unpackedBytes } = stranger.packed;
     const strange = paths.filter(
       (path) =>
-        !/^(bin\/(seqsvr|seqctl|program\.mjs)|dist\/commands\/\w+\.(cjs|json)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
+        !/^(bin\/(seqsvr|seqctl|(program|bundles)\.cjs|package\.json)|dist\/commands\/\w+\.(cjs|json)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
           path,
         ),
     );

@@ -9,13 +9,12 @@ describe('modules that a command line loads', function () {
   this.timeout(60_000);
   const rows = [
     { line: '--help', code: 0, nouns: [], packages: [] },
-    // --debug bypasses the bundle of a command.
-    { line: 'version --debug', code: 0, nouns: ['version'], packages: [] },
-    { line: 'version -o yaml --debug', code: 0, nouns: ['version'], packages: ['yaml'] },
+    { line: 'version', code: 0, nouns: ['version'], packages: [] },
+    { line: 'version -o yaml', code: 0, nouns: ['version'], packages: ['yaml'] },
     // The node must not be loaded with the command, because the heap is set up in between.
     { line: 'start --help', code: 0, nouns: ['start'], packages: [] },
     { line: '__complete mem', code: 0, nouns: ['completion'], packages: [] },
-    { line: 'seq next not-a-uid --debug', code: 2, nouns: ['seq'], packages: ['@grpc/grpc-js'] },
+    { line: 'seq next not-a-uid', code: 2, nouns: ['seq'], packages: ['@grpc/grpc-js'] },
     { line: '--context dev route show --help', code: 0, nouns: ['route'], packages: ['@grpc/grpc-js'] },
   ];
   for (const { line, ...expected } of rows) {
