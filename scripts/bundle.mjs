@@ -7,7 +7,7 @@ import { build } from 'esbuild';
 import { BUNDLED_NOUNS } from '../bin/bundles.cjs';
 
 /** These packages and their dependencies are bundled. A bundle does not run if a user installs other versions of them. */
-const BUNDLED_PACKAGES = { seq: ['yargs', '@grpc/grpc-js', '@opentelemetry/api'], version: ['yargs'] };
+const BUNDLED_PACKAGES = { seq: ['yargs', '@bufbuild/protobuf/wire', '@grpc/grpc-js', '@opentelemetry/api'], version: ['yargs'] };
 
 /**
  * Writes `main.js` and its chunks into `folder`, from the program that is built in `dist`. This bundle is only for
@@ -159,15 +159,18 @@ function packagesIn(inputs, dist) {
   return [...packages.values()];
 }
 
-/** The Apache licence names no holder, so this also keeps the copyright lines of the files, which esbuild removes. */
+/** Joins a package's licence file and the notices at the top of its files, which esbuild removes. */
 function noticeOf({ name, version, licence, folder, files }) {
-  const holders = new Set([...files].flatMap((file) => readFileSync(join(folder, file), 'utf8').match(/(?<=^ \* )Copyright [^*\n]+/gm) ?? []));
-  return `\n/*! This file contains ${name} ${version}, changed by bundling.\n\n${[...holders, licence].join('\n')}\n*/\n`;
+  const header = /^\/\/ Copyright .*(?:\n\/\/.*)*|(?<=^ \* )Copyright [^*\n]+/gm;
+  const texts = new Set([...files].flatMap((file) => readFileSync(join(folder, file), 'utf8').match(header) ?? []));
+  if (licence !== undefined) texts.add(licence);
+  const text = [...texts].join('\n');
+  if (!/licen[cs]e|permission/i.test(text)) throw new Error(`${name} cannot be bundled, because it states no licence`);
+  return `\n/*! This file contains ${name} ${version}, changed by bundling.\n\n${text}\n*/\n`;
 }
 
 function readPackage(folder) {
   const { name, version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'));
   const file = readdirSync(folder).find((entry) => /^licen[cs]e/i.test(entry));
-  if (file === undefined) throw new Error(`${name} cannot be bundled, because it has no licence file`);
-  return { name, version, licence: readFileSync(join(folder, file), 'utf8').trim() };
+  return { name, version, licence: file === undefined ? undefined : readFileSync(join(folder, file), 'utf8').trim() };
 }

@@ -24,7 +24,7 @@ import { projectRoot } from '../project-root.js';
 import { runListingScripts } from './loaded-scripts.js';
 
 const YARGS_PACKAGES = ['escalade', 'get-caller-file', 'y18n', 'yargs', 'yargs-parser'];
-const BUNDLED_PACKAGES = [...YARGS_PACKAGES, '@grpc/grpc-js', '@js-sdsl/ordered-map', '@opentelemetry/api'];
+const BUNDLED_PACKAGES = [...YARGS_PACKAGES, '@bufbuild/protobuf', '@grpc/grpc-js', '@js-sdsl/ordered-map', '@opentelemetry/api'];
 
 /** Runs seqctl, and reports on stderr what became of the bytecode that it gave to V8. */
 const CACHE_SPY = `
@@ -87,19 +87,18 @@ describe('the bundles of commands', function () {
     }
   }
 
-  const clientPackages = ['@bufbuild/protobuf'];
-  for (const { line, noun, packages } of [
-    { line: 'version', noun: 'version', packages: [] },
-    { line: 'seq next 1 --endpoints SERVER', noun: 'seq', packages: clientPackages },
-    { line: '--endpoints SERVER seq next --key a', noun: 'seq', packages: clientPackages },
+  for (const { line, noun } of [
+    { line: 'version', noun: 'version' },
+    { line: 'seq next 1 --endpoints SERVER', noun: 'seq' },
+    { line: '--endpoints SERVER seq next --key a', noun: 'seq' },
   ]) {
-    it(`'${line}' loads only its bundle and ${packages.length} packages`, async () => {
+    it(`'${line}' loads only its bundle`, async () => {
       const { code, talk, scripts } = await run(line);
       expect(code, talk).to.equal(0);
       const own = scripts.filter((url) => !url.includes('/node_modules/')).flatMap((url) => /.*\/dist\/(.+)/.exec(url)?.[1] ?? []);
       expect(own).to.have.members([`commands/${noun}.cjs`]);
       const loaded = new Set(scripts.flatMap((url) => /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(url)?.[1] ?? []));
-      expect([...loaded]).to.have.members(packages);
+      expect([...loaded]).to.deep.equal([]);
     });
   }
 
@@ -260,6 +259,7 @@ describe('the bundles of commands', function () {
         .slice(1);
       expect(notices.map((notice) => notice.split(' ')[0])).to.have.members(packages);
       for (const notice of notices) expect(notice).to.match(/Copyright.+(Permission|Apache License)/s);
+      if (noun === 'seq') expect(notices.join('')).to.include('Neither the name of Google Inc.');
     }
   });
 });
