@@ -61,11 +61,11 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     isForSim: true,
   }),
   mutant('frame-floor-of-another', {
-    rule: 'rule 25: the floor of an operation is no floor for the one after it',
+    rule: 'rule 25: the floor of an operation is no floor for another one',
     file: 'alloc/api/frame.ts',
     from: 'floorIndex === index && floors !== undefined',
     to: 'floorIndex < opCount && floors !== undefined',
-    test: ['alloc/api/frame.test.ts', 'answers as unary calls are answered: uids from 0, counters from 0'],
+    test: ['alloc/api/exchange-stream.test.ts', 'checks a floor against the counter of its own operation'],
   }),
   mutant('frame-answers-one-less', {
     rule: 'invariant 0: the answer is the first number that was taken',

@@ -117,6 +117,11 @@ describe('ExchangeStream', () => {
       expect(fixture.events.map(({ type }) => type)).to.include('floorAboveCurrent');
     });
 
+    it('checks a floor against the counter of its own operation, not a higher one before it', () => {
+      send([{ uid: 5n, count: 10 }, { uid: 5n }, { uid: 6n, floor: 7n }, { uid: 5n }, { uid: 7n, floor: 7n }]);
+      expect(only()).to.deep.equal({ id: 1, 0: 1n, 1: 11n, 2: 'UNAVAILABLE', 3: 12n, 4: 'UNAVAILABLE' });
+    });
+
     it('says which of its answers are an upper bound', async () => {
       fixture.node.stop();
       fixture = new ExchangeFixture();
