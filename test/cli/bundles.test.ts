@@ -229,7 +229,7 @@ describe('the bundles of commands', function () {
     }
 
     it('is replaced if V8 had other flags', async () => {
-      await cacheUse({ NODE_OPTIONS: '--max-old-space-size=200' });
+      await cacheUse({ NODE_OPTIONS: '--stack-trace-limit=20' });
       expect([await cacheUse(), await cacheUse()]).to.deep.equal(['rejected', 'used']);
     });
 
