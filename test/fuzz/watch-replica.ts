@@ -114,7 +114,13 @@ export function hasSameRecords(one: Replica, other: Replica): boolean {
 }
 
 export function isSameState(one: Replica, other: Replica): boolean {
-  return one.hash === other.hash && JSON.stringify(dump(one.state), bigints) === JSON.stringify(dump(other.state), bigints);
+  return one.hash === other.hash && JSON.stringify(dump(one.state), sortedFields) === JSON.stringify(dump(other.state), sortedFields);
+}
+
+/** The order of an object's fields depends on the order in which they were set, and means nothing. */
+function sortedFields(key: string, value: unknown): unknown {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return bigints(key, value);
+  return Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)));
 }
 
 export function bigints(_: string, value: unknown): unknown {
