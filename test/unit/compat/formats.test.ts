@@ -1,15 +1,13 @@
-import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { expect } from 'chai';
-import { RELEASED_COMMIT } from '../../compat/released.js';
 
-/** `| log chunk | 2 | \`81356cf\` | \`store/storage/log-chunk.ts:FORMAT\` |` */
-const ROW = /^\| .+ \| (\d+) \| `([0-9a-f]{7})` \| `([\w/-]+\.ts):(\w+)` \|$/gm;
+/** `| log chunk | 2 | 0.1.0 | \`store/storage/log-chunk.ts:FORMAT\` |` */
+const ROW = /^\| .+ \| (\d+) \| (\d+\.\d+\.\d+) \| `([\w/-]+\.ts):(\w+)` \|$/gm;
 
 describe('the table of formats', () => {
-  const rows = [...readFileSync('docs/compatibility.md', 'utf8').matchAll(ROW)].map(([, version = '', commit = '', file = '', name = '']) => ({
+  const rows = [...readFileSync('docs/compatibility.md', 'utf8').matchAll(ROW)].map(([, version = '', release = '', file = '', name = '']) => ({
     version,
-    commit,
+    release,
     file,
     name,
   }));
@@ -22,10 +20,8 @@ describe('the table of formats', () => {
     }
   });
 
-  it('names commits of the history', function () {
-    const isThere = (commit: string): boolean => spawnSync('git', ['cat-file', '-e', `${commit}^{commit}`]).status === 0;
-    // A shallow clone has not all of it.
-    if (!isThere(RELEASED_COMMIT)) this.skip();
-    for (const { commit } of rows) expect(isThere(commit), commit).to.equal(true);
+  it('names releases that the changelog has', () => {
+    const headings = readFileSync('CHANGELOG.md', 'utf8').split('\n');
+    for (const { release } of rows) expect(headings).to.include(`## ${release}`);
   });
 });

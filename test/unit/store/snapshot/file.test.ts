@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { systemRandom } from '../../../../src/base/random.js';
-import { UnknownLevelError } from '../../../../src/model/cluster-level.js';
+import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.js';
 import { countsOf, readSnapshotFile, SnapshotWriter, stateOf } from '../../../../src/store/snapshot/file.js';
 import { SnapshotCorruptionError } from '../../../../src/store/storage/errors.js';
 import { dump } from '../fixture.js';
@@ -63,7 +63,7 @@ describe('a snapshot file', () => {
   it('of level 0 has the format that 0.1.0 reads, and later ones say their level', async () => {
     await writeSnapshot(file, usedCluster());
     const { header } = await readSnapshotFile(file);
-    expect([readFileSync(file).readUInt32BE(8), header.level]).to.deep.equal([2, 2]);
+    expect([readFileSync(file).readUInt32BE(8), header.level]).to.deep.equal([2, NEWEST_LEVEL]);
     await writeSnapshot(file, usedCluster(), { level: 0 });
     expect([readFileSync(file).readUInt32BE(8), (await readSnapshotFile(file)).header.level]).to.deep.equal([1, undefined]);
     await writeSnapshot(file, usedCluster(), { level: 7 });

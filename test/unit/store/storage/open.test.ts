@@ -2,7 +2,7 @@ import { readFile, rm } from 'node:fs/promises';
 import { expect } from 'chai';
 import type { ClassicLevel } from 'classic-level';
 import { SeqError } from '../../../../src/base/errors.js';
-import { UnknownLevelError } from '../../../../src/model/cluster-level.js';
+import { NEWEST_LEVEL, UnknownLevelError } from '../../../../src/model/cluster-level.js';
 import type { StateWrite } from '../../../../src/raft/driver/ports.js';
 import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
 import { LevelRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
@@ -241,7 +241,7 @@ describe('the start of a log on disk', function () {
     it('is refused, and no damage, when a newer program has raised it further', async () => {
       const identity = (await findIdentity(path))!;
       await fixture.tamper((db) => db.put('owner', encodeOwner(identity, 7)));
-      await expectError(openAt(path), UnknownLevelError, 'is of a cluster at level 7, and this program knows levels up to 2: start a newer one');
+      await expectError(openAt(path), UnknownLevelError, `is of a cluster at level 7, and this program knows levels up to ${NEWEST_LEVEL}`);
     });
 
     it('is damaged when its owner is another one, or not as written', async () => {
