@@ -26,7 +26,7 @@ describe('fuzzing', function () {
   const watchdog = new Watchdog();
   after(() => watchdog.close());
 
-  describe('inputs that broke something once', () => {
+  describe('regression inputs', () => {
     for (const name of readdirSync(CORPUS).filter((file) => file.endsWith('.json'))) {
       const { target, inputs } = JSON.parse(readFileSync(join(CORPUS, name), 'utf8')) as Kept;
       for (const { why, hex } of inputs) {
@@ -37,7 +37,7 @@ describe('fuzzing', function () {
     }
   });
 
-  describe('a short run', () => {
+  describe('a short random run', () => {
     for (const { name, about } of targets) {
       it(`of ${name} finds nothing: ${about}`, async () => {
         const { inputs, findings } = await watchdog.run(name, { seed: SEED, inputs: Number.MAX_SAFE_INTEGER, seconds: SECONDS_EACH });

@@ -81,7 +81,7 @@ describe('sections whose owner is in trouble', function () {
     if (clocks !== undefined) rmSync(clocks, { recursive: true });
   });
 
-  it('answers none of the requests that waited in a paused owner for two leases', async () => {
+  it('rejects requests that waited in a paused owner for two leases', async () => {
     const sections = await cluster.sectionsOf(VICTIM, 'alloc-2');
     const channel = new GrpcChannel({ address: cluster.addressOf(VICTIM), clock: systemClock });
     await channel.call(SeqServiceService.next, requestFor(sections[0]!), { timeoutMs: 5_000 });
@@ -187,7 +187,7 @@ describe('sections whose owner is in trouble', function () {
     await cluster.startAll();
   });
 
-  it('gave every number once and in order, in all of it', async () => {
+  it('returned unique, ordered numbers throughout', async () => {
     await workload.stop();
     const last = await Promise.all(uids.map((uid) => workload.next(uid, 10_000)));
     expect(last.filter((seq) => typeof seq !== 'bigint')).to.deep.equal([]);

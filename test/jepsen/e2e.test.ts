@@ -71,7 +71,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     expect(current).to.include({ seq: second['seq'], exact: true });
   });
 
-  it('fails no next while the StoreSvr leader is killed and another one is elected', async () => {
+  it('fails no call while the StoreSvr leader is killed and replaced', async () => {
     workload.expectFaults();
     const leader = await cluster.leader();
     const fromNs = history.nowNs();
@@ -109,7 +109,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await cluster.untilServing();
   });
 
-  it('goes on above every number handed out before, after kill -9 of everything', async () => {
+  it('continues above every earlier number after kill -9 of all nodes', async () => {
     const before = highestSeen();
     await cluster.killAll();
     await cluster.startAll();
@@ -124,7 +124,7 @@ describe('a real cluster of three StoreSvr and three AllocSvr', function () {
     await expectAllAbove(before);
   });
 
-  it('gave every number once and in order, in all of it', async () => {
+  it('returned unique, ordered numbers throughout', async () => {
     await workload.stop();
     // Run validity: the last call on every uid succeeds once all faults are healed.
     const last = await Promise.all(uids.map((uid) => workload.next(uid, 10_000)));

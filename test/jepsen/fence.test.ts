@@ -91,12 +91,12 @@ for (const database of DATABASES) {
     });
 
     for (const isolation of ['READ COMMITTED', 'REPEATABLE READ']) {
-      it(`makes the reader wait for a writer that has locked, under ${isolation}`, async () => {
+      it(`makes the reader wait for a writer that holds the lock, under ${isolation}`, async () => {
         await isolate(isolation);
         expect(await readerInBetween(right)).to.equal('read');
       });
 
-      it(`refuses a writer that the reader has passed, under ${isolation}`, async () => {
+      it(`rejects a writer that the reader has overtaken, under ${isolation}`, async () => {
         await isolate(isolation);
         expect(await readerFirst(right)).to.equal('refused');
       });

@@ -46,13 +46,13 @@ for (const { name, config, onesRange } of ROWS) {
       expect([...lastSeqs.values()].filter((seq) => seq === 1n).length).to.be.within(onesRange[0], onesRange[1]);
     });
 
-    it('rise through a drain, which hands their counters to the successors', async () => {
+    it('keep increasing through a drain, which hands their counters to the successors', async () => {
       await takeDuring(async () => expect(await cluster.stop('alloc-1')).to.equal(0));
       const logged = (event: string): boolean => cluster.allocNames.some((alloc) => cluster.logHas(alloc, event));
       expect([logged('sectionsSealed'), logged('handoffFellBack')]).to.deep.equal([true, false]);
     });
 
-    it('rise through kill -9', async () => {
+    it('keep increasing through kill -9', async () => {
       await takeDuring(() => cluster.kill('alloc-2'));
     });
 
@@ -63,7 +63,7 @@ for (const { name, config, onesRange } of ROWS) {
       expect(await sampleCurrent()).to.deep.equal(before);
     });
 
-    it('rise through the restore of a snapshot that is older than their last numbers', async () => {
+    it('keep increasing through a restore from a snapshot older than their last numbers', async () => {
       const snapshot = cluster.path('keys.snap');
       await seqctl('snapshot', 'save', snapshot, '--endpoints', cluster.storeEndpoints);
       await takeBeyondWindows();

@@ -20,7 +20,7 @@ describe('live runs', function () {
   ];
 
   for (const { name, nemeses: names, seed, isOnLoopback } of scenarios) {
-    it(`gave every number once and in order while ${name}`, async function () {
+    it(`returned unique, ordered numbers while ${name}`, async function () {
       const nemeses = NEMESES.filter((nemesis) => names.includes(nemesis.name));
       const missing = nemeses.flatMap(({ needs }) => needs.flatMap((need) => whyNot(need) ?? []));
       if (missing.length > 0) {

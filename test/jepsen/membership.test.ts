@@ -106,7 +106,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
-  it(`survives kill -9 at any moment of a snapshot, ${KILLS_DURING_INSTALL} times in a row`, async () => {
+  it(`survives kill -9 during a snapshot install, ${KILLS_DURING_INSTALL} times in a row`, async () => {
     const [victim = ''] = await followers();
     const { lastIndex } = await cluster.storeStatus(victim);
     await cluster.kill(victim);
@@ -130,7 +130,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
-  it('lets a damaged directory count for nothing, until one command makes it a new member', async () => {
+  it('quarantines a corrupt store until member replace re-adds it', async () => {
     const [victim = ''] = await followers();
     const before = (await member(victim)).nodeUuid;
     const folder = join(cluster.dataDirOf(victim), 'db');
@@ -150,7 +150,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     await untilAgreed();
   });
 
-  it('does not let an old copy of a directory vote as the node it was', async () => {
+  it('does not let a store vote from a stale copy of its directory', async () => {
     const [victim = ''] = await followers();
     const { nodeUuid } = await member(victim);
     await cluster.kill(victim);
@@ -182,7 +182,7 @@ describe('a real group of StoreSvr whose members change under load', function ()
     expect(load.failures).to.deep.equal([]);
   });
 
-  it('makes a new cluster of one when the majority is lost for good, above everything that was acknowledged', async () => {
+  it('recovers from a lost majority as one node, above every acknowledged number', async () => {
     const survivor = await cluster.leader();
     await cluster.killAll();
     const { stdout } = await cluster.run('store', 'recover', '--force-new-cluster', '--config', cluster.configOf(survivor));

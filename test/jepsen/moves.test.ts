@@ -57,7 +57,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it(`moves sections, ${MOVES} of them one by one, and nobody notices`, async () => {
+  it(`moves sections without a failed call or a jump, ${MOVES} of them one by one`, async () => {
     // Or it would level what the test puts out of level.
     await pauseArbiter(true);
     const fromNs = history.nowNs();
@@ -131,7 +131,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect(failedOf(lossy)).to.deep.equal([]);
   });
 
-  it('restarts every process of it, one after another', async () => {
+  it('survives a rolling restart of every process', async () => {
     const samples = await stretch(async () => {
       for (const name of [...cluster.allocNames, ...cluster.storeNames]) {
         expect(await cluster.stop(name), name).to.equal(0);
@@ -149,7 +149,7 @@ describe('a real cluster under load, and what its operators plan', function () {
     expect([...jumped]).to.deep.equal([]);
   });
 
-  it('stops as a whole, and goes on where it was', async () => {
+  it('continues without a jump after a full stop and start', async () => {
     const before = steady.samples.length;
     await steady.stop();
     const last = new Map(steady.samples.map(({ uid, seq }) => [uid, seq ?? 0n]));

@@ -43,7 +43,7 @@ describe('AllocSvrs under a supervisor', function () {
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it(`serves the sections of a killed worker elsewhere at once, ${KILLS} times`, async () => {
+  it(`reassigns the sections of a killed worker at once, ${KILLS} times`, async () => {
     const backMs: number[] = [];
     for (let kill = 0; kill < KILLS; kill += 1) {
       const victim = `alloc-1-${1 + (kill % WORKERS)}`;

@@ -16,7 +16,7 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
   this.timeout(60_000);
 
   for (const [name, bounds] of Object.entries(SCOPES)) {
-    it(`breaks no promise, and can always get well again: ${name}`, () => {
+    it(`is safe and can always recover: ${name}`, () => {
       const found = explore({ bounds: { ...SMALL, ...bounds }, recoverEvery: 10 });
       expect(found.violation).to.equal(undefined);
       expect(found.isWhole).to.equal(true);

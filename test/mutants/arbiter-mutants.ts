@@ -21,7 +21,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'view.dead.has(ownerIncarnation) || liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0',
     to: 'view.dead.has(ownerIncarnation) || liveness.isSilent(ownerIncarnation, now, view.lease)',
-    test: ['arbiter/arbiter.test.ts', "gives a silent one's sections away exactly when its lease is surely over, not one millisecond earlier"],
+    test: ['arbiter/arbiter.test.ts', 'reassigns the sections of a silent owner exactly when the lease wait ends'],
     isForSim: true,
   }),
   mutant('superseded-run-not-waited-for', {
@@ -29,7 +29,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'view.dead.has(ownerIncarnation) || liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0',
     to: 'view.dead.has(ownerIncarnation) || !newest.includes(ownerIncarnation) || liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0',
-    test: ['arbiter/arbiter.test.ts', 'waits out a superseded run, though its successor is well'],
+    test: ['arbiter/arbiter.test.ts', 'waits for the lease of a superseded incarnation, even if its successor is alive'],
     isForSim: true,
   }),
   mutant('reported-death-waited-for', {
@@ -37,21 +37,21 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: 'view.dead.has(ownerIncarnation) || liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0',
     to: 'liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0',
-    test: ['arbiter/arbiter.test.ts', 'gives away what a run had that was seen to end, in the turn in which it hears of it'],
+    test: ['arbiter/arbiter.test.ts', 'reassigns the sections of an incarnation at once when it is reported dead'],
   }),
   mutant('waits-as-the-lease-says', {
     rule: 'rule 23: the arbiter waits as long as is committed, not as the present lease says',
     file: 'arbiter/leader-term.ts',
     from: 'liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0',
     to: 'liveness.leftMs(ownerIncarnation, now, view.lease.leaseMs) === 0',
-    test: ['arbiter/arbiter.test.ts', 'waits as long as is committed, not as the lease says'],
+    test: ['arbiter/arbiter.test.ts', 'uses the committed wait after the lease was lowered'],
   }),
   mutant('answers-while-it-gives-away', {
     rule: 'rule 22: in the very step in which it decides the arbiter stops answering that owner',
     file: 'arbiter/leader-term.ts',
     from: 'this.#fenced = from;',
     to: '',
-    test: ['arbiter/arbiter.test.ts', 'stops answering in the very step in which it decides'],
+    test: ['arbiter/arbiter.test.ts', 'stops renewing a lease in the same step that decides to reassign'],
     isForSim: true,
   }),
   mutant('answers-again-too-soon', {
@@ -59,7 +59,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/leader-term.ts',
     from: "(kind === 'assign' ? port.assign(decision)",
     to: "queueMicrotask(() => { this.#fenced = new Set(); }); (kind === 'assign' ? port.assign(decision)",
-    test: ['arbiter/arbiter.test.ts', 'answers no renewal of a run that it is disowning until the fate of the entry is known'],
+    test: ['arbiter/arbiter.test.ts', 'rejects renewals of an owner while its reassignment is pending'],
   }),
   mutant('two-decisions-at-once', {
     rule: 'rule 22: one decision at a time',
@@ -87,7 +87,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
     file: 'arbiter/liveness.ts',
     from: 'wait = new LeaseWait(this.#leadingSince);',
     to: 'wait = new LeaseWait({ monoMs: -1e12, wallMs: -1e15, uptimeMs: -1e12 });',
-    test: ['arbiter/arbiter.test.ts', 'counts from becoming leader for whoever it never heard'],
+    test: ['arbiter/arbiter.test.ts', 'starts the wait at its election for an owner it never heard from'],
     isForSim: true,
   }),
   mutant('renewal-is-not-waited-out', {

@@ -28,7 +28,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/order-checker.ts',
     from: 'return hadReturned || ',
     to: 'return true || ',
-    test: ['client/order-checker.test.ts', 'has nothing to say of calls that overlap, in whatever order they return'],
+    test: ['client/order-checker.test.ts', 'accepts overlapping calls in any order'],
   }),
   mutant('repeats-of-overlapping-calls-not-told', {
     rule: 'invariant 0: no number is handed out twice, and calls that overlap are no excuse',
@@ -305,14 +305,14 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/counter.ts',
     from: "outcome === 'unknown' ? tookMs < lastsMs : outcome === 'inTime'",
     to: 'tookMs < lastsMs',
-    test: ['client/counter.test.ts', 'stores again if the owner says late'],
+    test: ['client/counter.test.ts', 'writes again if the owner reports it late'],
   }),
   mutant('client-write-unknown-is-in-time', {
     rule: "the writer's clock decides if no owner knows the reservation",
     file: 'client/counter.ts',
     from: '? tookMs < lastsMs',
     to: '? true',
-    test: ['client/counter.test.ts', 'is late by its own clock'],
+    test: ['client/counter.test.ts', 'judges lateness by its own clock if no owner knows the reservation'],
   }),
   mutant('client-write-verdict-on-another-number', {
     rule: 'a verdict counts only for the number that was stored',
@@ -326,7 +326,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/counter.ts',
     from: 'longestMs(askedAt, clock.now())',
     to: 'longestMs(askedAt, clock.now()) - (lastsMs - leftMs)',
-    test: ['client/counter.test.ts', 'counts the time from the first send'],
+    test: ['client/counter.test.ts', 'measures the timeout from the first send'],
   }),
   mutant('client-write-trusts-one-clock', {
     rule: 'a writer is late as soon as any of its clocks says so',
@@ -347,7 +347,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/counter.ts',
     from: 'Math.min(DEFAULT_WRITE_TIMEOUT_MS,',
     to: 'Math.max(DEFAULT_WRITE_TIMEOUT_MS,',
-    test: ['client/counter.test.ts', 'never takes a longer time from its table'],
+    test: ['client/counter.test.ts', 'never extends the timeout from its routing table'],
   }),
   mutant('client-write-plain-number-is-reserved', {
     rule: 'a number is reserved only if the reply says for how long',
@@ -361,7 +361,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/counter.ts',
     from: 'deadline.leave();',
     to: 'deadline.leave(); await run(target, settleOperation(id, seq), options);',
-    test: ['client/counter.test.ts', 'never settles after an error of the store'],
+    test: ['client/counter.test.ts', 'never settles after the write callback fails'],
   }),
   mutant('client-write-reuses-its-id', {
     rule: 'every round has an id of its own',
@@ -424,7 +424,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/routing/table.ts',
     from: 'table.version.generation === this.version.generation',
     to: 'false',
-    test: ['client/counter.test.ts', 'accepts another hash only from a new generation'],
+    test: ['client/counter.test.ts', 'accepts a different key hash only from a new generation'],
   }),
   mutant('client-key-in-any-set', {
     rule: 'the set map says which set counts keys',
@@ -438,7 +438,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/attempt.ts',
     from: 'stableAfterMsOf(this.#cache.table ?? {})',
     to: '10_000',
-    test: ['client/reader.test.ts', 'waits the stretched write timeout'],
+    test: ['client/reader.test.ts', 'waits the drift-adjusted write timeout with a server of 0.1.0'],
   }),
   mutant('client-read-trusts-one-clock', {
     rule: "a reader's wait ends only when all of its clocks say so",
@@ -487,7 +487,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/transport/watch.ts',
     from: 'clock.after(WATCH_SILENCE_MAX_MS,',
     to: 'clock.after(Infinity,',
-    test: ['client/reader.test.ts', 'leaves an owner that has fallen silent'],
+    test: ['client/reader.test.ts', 'leaves an owner that stops responding'],
   }),
   mutant('client-read-needs-watch', {
     rule: 'readers work with servers of release 0.1.0',

@@ -28,7 +28,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'model/lease.ts',
     from: 'return Math.max(to.monoMs - from.monoMs, to.wallMs - from.wallMs, to.uptimeMs - from.uptimeMs);',
     to: 'return to.monoMs - from.monoMs;',
-    test: ['model/lease.test.ts', 'is over by uptime alone when someone set the date back during a suspend'],
+    test: ['model/lease.test.ts', 'expires by uptime if the date was set back during a suspend'],
     isForSim: true,
   }),
   mutant('wait-by-any-clock', {
@@ -36,7 +36,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'model/lease.ts',
     from: 'return Math.min(to.monoMs - from.monoMs, to.wallMs - from.wallMs, to.uptimeMs - from.uptimeMs);',
     to: 'return Math.max(to.monoMs - from.monoMs, to.wallMs - from.wallMs, to.uptimeMs - from.uptimeMs);',
-    test: ['model/lease.test.ts', 'is over only when all clocks say so'],
+    test: ['model/lease.test.ts', 'ends only when all clocks say so'],
     isForSim: true,
   }),
   mutant('wait-without-drift', {
@@ -44,7 +44,7 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'model/lease.ts',
     from: 'Math.ceil((leaseMs * (1 + drift)) / (1 - drift) + marginMs)',
     to: 'Math.ceil(leaseMs)',
-    test: ['model/lease.test.ts', 'outlasts every lease it waits for, whatever two clocks do within the drift bound'],
+    test: ['model/lease.test.ts', 'outlasts the lease'],
     isForSim: true,
   }),
   mutant('clock-back-restarts-again-and-again', {
@@ -52,14 +52,14 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'model/lease.ts',
     from: 'if (!this.#restarted && shortestMs(this.#since, now) < 0) {',
     to: 'if (shortestMs(this.#since, now) < 0) {',
-    test: ['model/lease.test.ts', 'starts again once when a clock steps back, and is never blocked for longer'],
+    test: ['model/lease.test.ts', 'restarts at most once when a clock steps back'],
   }),
   mutant('renewals-too-slow-allowed', {
     rule: 'rule 32: a pace of renewals that could not keep the lease is refused',
     file: 'model/lease.ts',
     from: 'if (renewEveryMs * 4 > leaseMs) {',
     to: 'if (renewEveryMs > leaseMs) {',
-    test: ['model/lease.test.ts', 'are refused with the arithmetic when they could not be kept'],
+    test: ['model/lease.test.ts', 'are rejected if unsafe, with the calculation in the message'],
   }),
   mutant('step-back-remembered-for-ever', {
     rule: 'rule 20: for the arbiter a wait is over only when all of its clocks say so, also after a step back that a renewal has ended',
@@ -136,14 +136,14 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'rpc/codec/model.ts',
     from: 'runs: uids.map(',
     to: 'runs: table.runs.map(',
-    test: ['store/state/keys.test.ts', 'means uids alone'],
+    test: ['store/state/keys.test.ts', 'shows only uids to a reader that skips the new fields'],
   }),
   mutant('slots-in-uid-delta', {
     rule: 'the runs of a delta mean uids alone',
     file: 'rpc/codec/model.ts',
     from: 'to: firstKeySection ?? ',
     to: 'to: ',
-    test: ['store/state/keys.test.ts', 'means uids alone'],
+    test: ['store/state/keys.test.ts', 'shows only uids to a reader that skips the new fields'],
   }),
   mutant('slots-lost-in-delta', {
     rule: 'key slots travel with the table',
@@ -164,6 +164,6 @@ export const MODEL_MUTANTS: readonly Mutant[] = [
     file: 'model/stable.ts',
     from: '(terms), driftPpm,',
     to: '(terms), driftPpm: 0,',
-    test: ['model/stable.test.ts', 'is stretched'],
+    test: ['model/stable.test.ts', 'is extended for clock drift between writer and reader'],
   }),
 ];

@@ -7,7 +7,7 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/outbound.ts',
     from: 'this.#waitingBytes = 0;',
     to: '',
-    test: ['store/peer/transport.test.ts', 'does not count against the next connection'],
+    test: ['store/peer/transport.test.ts', 'bounds the send queue when the peer does not read'],
   }),
   mutant('register-forgets-dead-runs', {
     rule: 'a reported death outlasts the next registration',

@@ -7,7 +7,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/api/store-service.ts',
     from: 'requireRenewable(authority, caller); await node.confirmLeadership();',
     to: 'requireRenewable(authority, caller);',
-    test: ['store/api/store-service.test.ts', 'is refused without a quorum, and does not count'],
+    test: ['store/api/store-service.test.ts', 'is rejected without a quorum, and is not recorded'],
     isForSim: true,
   }),
   mutant('renewal-of-a-former-run', {
@@ -37,7 +37,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/bootstrap.ts',
     from: 'if (nodeUuid === undefined) return undefined;',
     to: "if (nodeUuid === undefined) { members.push({ ...member, nodeUuid: '0'.repeat(32) }); continue; }",
-    test: ['store/bootstrap.test.ts', 'founds nothing while a member was never heard: a wiped directory and one that never ran are no cluster'],
+    test: ['store/bootstrap.test.ts', 'does not bootstrap until every member has been heard from'],
   }),
   mutant('level-founded-above-a-founder', {
     rule: 'levels: a new cluster begins at a level that all founders know',
@@ -51,7 +51,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/cluster-level.ts',
     from: 'if (knownLevel < level)',
     to: 'if (false)',
-    test: ['store/cluster-level.test.ts', 'refuses AllocSvrs that do not know it'],
+    test: ['store/cluster-level.test.ts', 'rejects AllocSvrs that do not support it, and says what to do'],
   }),
   mutant('level-rises-beside-an-older-store', {
     rule: 'levels: the count of quiet time begins anew with everybody of an older level',
@@ -72,7 +72,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/membership.ts',
     from: 'progress !== undefined && progress.wasActiveLately && progress.match >= goal &&',
     to: 'progress !== undefined && progress.wasActiveLately ||',
-    test: ['store/membership.test.ts', 'promotes a learner by itself once it has come to where the leader was, and not before'],
+    test: ['store/membership.test.ts', 'promotes a learner automatically, but only after it has caught up'],
   }),
   mutant('certificate-for-any-store', {
     rule: 'a store says hello under the name of its certificate',
@@ -86,7 +86,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/handshake.ts',
     from: 'if (known === undefined || known === nodeUuid)',
     to: 'if (true)',
-    test: ['store/peer/handshake.test.ts', 'refuses a data directory that is not the known one'],
+    test: ['store/peer/handshake.test.ts', 'rejects a known node with a different data directory'],
   }),
   mutant('member-table-ignored', {
     rule: 'a store accepts the members in a newer table of a known peer',
@@ -114,7 +114,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/peer/handshake.ts',
     from: 'if (knownLevel < level())',
     to: 'if (false)',
-    test: ['store/peer/handshake.test.ts', 'refuses who runs an older program than the level of the cluster allows'],
+    test: ['store/peer/handshake.test.ts', 'rejects a peer that is too old for the cluster level, and says why'],
   }),
   mutant('snapshot-believed-without-its-sha', {
     rule: 'F19: a snapshot is taken only as it was offered',
@@ -170,7 +170,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/api/placement-service.ts',
     from: 'mayHaveLostEntries(node.state)',
     to: 'false',
-    test: ['store/api/placement-service.test.ts', 'demand a bump after a restore'],
+    test: ['store/api/placement-service.test.ts', 'require a bump after a restore'],
   }),
   mutant('slots-restore-forgotten', {
     rule: 'a restore counts after it has left the audit trail',
@@ -191,7 +191,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'return own.name === sets.home ?',
     to: 'return true ?',
-    test: ['store/state/keys.test.ts', 'retire for good'],
+    test: ['store/state/keys.test.ts', 'are retired permanently when the set joins another set map'],
   }),
   mutant('slots-outside-home', {
     rule: 'only the home set gets key slots',
@@ -205,7 +205,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     file: 'store/state/state-machine.ts',
     from: 'writeTimeoutMs < committedMs',
     to: 'false',
-    test: ['store/state/keys.test.ts', 'is only raised'],
+    test: ['store/state/keys.test.ts', 'can only be raised'],
   }),
   mutant('write-timeout-below-level', {
     rule: 'no command reaches a member that cannot read it',

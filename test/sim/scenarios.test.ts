@@ -120,7 +120,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     expect(readerLagMs).to.be.within(SYNC.writeTimeoutMs, stableAfterMsOf({ ...ORDINARY, ...SYNC }) + 500);
   });
 
-  it('clocks outside the bound that the run claims: the check finds a missed record', async () => {
+  it('detects a missed record when clock drift exceeds the bound', async () => {
     const sync = { ...SYNC, troubleShare: 0.5 };
     const { violations } = await simulate(drawOptions(1, { ...ORDINARY, sync, skewPpm: 500_000, driftPpm: 0, marginMs: 0 }));
     expect(violations[0]?.kind).to.equal('reading');

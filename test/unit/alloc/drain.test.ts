@@ -115,7 +115,7 @@ describe('a clean stop', () => {
       expect(fixture.state.sections.every(({ owner }) => owner === undefined)).to.equal(true);
     };
 
-    it('saves the counters BEFORE they are released, and a restart jumps nobody', async () => {
+    it('saves the counters BEFORE the release, so a restart causes no jump', async () => {
       fixture.failures.set('release', new SeqError('UNAVAILABLE', 'no leader'));
       drain(a);
       drain(b);
@@ -135,7 +135,7 @@ describe('a clean stop', () => {
       expect(typesOf(a)).to.include('handoffInstalled');
     });
 
-    it('releases nothing before the counters are on disk, however long that takes', async () => {
+    it('delays the release until the counters are on disk', async () => {
       fixture.saveMs = 300;
       drain(a);
       drain(b);
@@ -165,7 +165,7 @@ describe('a clean stop', () => {
       expect(fixture.current(b, 0, 5)).to.deep.equal({ seq: 9n - 1n, exact: true, epoch: 2 });
     });
 
-    it('takes nothing from an old copy of the file: its digest is not that of the table', async () => {
+    it('ignores a stale counters file', async () => {
       await stopAll();
       const old = a.file;
       a = await fixture.start('a', { file: true });
@@ -182,7 +182,7 @@ describe('a clean stop', () => {
       expect(typesOf(a)).to.include('handoffFellBack');
     });
 
-    it('takes nothing from a file whose counters are others, though it is of the very epoch', async () => {
+    it('ignores a counters file with the right epoch but the wrong digest', async () => {
       await stopAll();
       const counters = new SectionCounters({ uidCount: 3000, base: 0n as Seq, maxSeq: 100n as Seq });
       counters.next(5 as Slot, 3);

@@ -230,7 +230,7 @@ describe('AllocNode', () => {
         'when the date was set forward by an hour': [() => clock.jumpWall(3_600_000), 'clockJumped'],
       };
       for (const [name, [happen, type]] of Object.entries(anomalies)) {
-        it(`${name}: what was queued is refused, until a renewal that was sent after it is answered`, async () => {
+        it(`${name}: rejects queued calls until a later renewal succeeds`, async () => {
           await started(0);
           store.held.add('renew');
           await clock.elapse(500);
@@ -279,7 +279,7 @@ describe('AllocNode', () => {
       expect(typesOf().filter((type) => type === 'leaseLost' || type === 'leaseRegained')).to.deep.equal(['leaseLost', 'leaseRegained']);
     });
 
-    it('only suspends when it lapses: the same counters go on with the next renewal', async () => {
+    it('keeps its counters when it expires, and resumes after the next renewal', async () => {
       await started(0);
       expect(next(0, { count: 7 })).to.equal(1n);
       clock.stall(10_000);
@@ -290,7 +290,7 @@ describe('AllocNode', () => {
   });
 
   describe('tables', () => {
-    it('are ignored unless they are newer than the newest seen', async () => {
+    it('are ignored unless they are newer than all earlier ones', async () => {
       await started(0);
       const old = store.assignment();
       store.assign('b', 0);
@@ -300,7 +300,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('NOT_OWNER');
     });
 
-    it('take a section away for good: A -> B -> A starts above everything, never from old memory', async () => {
+    it('revoke a section permanently: A -> B -> A starts above all earlier numbers', async () => {
       await started(0);
       next(0, { count: 60 });
       store.assign('b', 0);
@@ -331,7 +331,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('NOT_OWNER');
     });
 
-    it('of a higher generation end this incarnation', async () => {
+    it('end this incarnation if their generation is higher', async () => {
       await started(0);
       store.generation += 1;
       store.version = 1;
@@ -363,7 +363,7 @@ describe('AllocNode', () => {
   });
 
   describe('an empty window', () => {
-    it('makes the call wait for the raise, and the number leaves only after it is committed', async () => {
+    it('makes the call wait until the raise is committed', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -491,7 +491,7 @@ describe('AllocNode', () => {
       expect(next(0, { floor: 5n })).to.equal(6n);
     });
 
-    it('above the counter refuses that call and no other', async () => {
+    it('above the counter fails only that call', async () => {
       await started(0);
       next(0, { count: 5 });
       expect(refusal(0, { floor: 6n })).to.include({ code: 'UNAVAILABLE', definite: true });
@@ -509,7 +509,7 @@ describe('AllocNode', () => {
       expect(alarms()).to.deep.equal([0, 49]);
     });
 
-    it('above the counter starts one confirmation a second, however many come', async () => {
+    it('above the counter triggers at most one ownership check a second', async () => {
       await started(0);
       for (let call = 0; call < 50; call++) refusal(0, { floor: 600n });
       await clock.settle();
@@ -521,7 +521,7 @@ describe('AllocNode', () => {
       expect(fatal).to.deep.equal([]);
     });
 
-    it('ends this incarnation when the confirmation says that the section is not ours at that epoch', async () => {
+    it('ends this incarnation if the ownership check fails', async () => {
       await started(0);
       // The table that would say so does not get through.
       store.failures.set('renew', UNKNOWN);
@@ -542,7 +542,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal('UNAVAILABLE');
     });
 
-    it('above the counter refuses nothing but that call while the confirmation does not come', async () => {
+    it('above the counter does not block other calls while the ownership check is unanswered', async () => {
       await started(0);
       for (const failure of [UNKNOWN, new SeqError('UNAVAILABLE', 'no leader')]) {
         store.failures.set('confirm', failure);
@@ -553,7 +553,7 @@ describe('AllocNode', () => {
       expect(fatal).to.deep.equal([]);
     });
 
-    it('is below every answer, also of a call that waited', async () => {
+    it('is below every answer, even for a call that waited', async () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
@@ -592,7 +592,7 @@ describe('AllocNode', () => {
       expect(store.confirms).to.deep.equal([[{ section: 0, epoch: 1 }]]);
     });
 
-    it('refuses when ownership was lost and a lying clock still shows a lease; a call that trusts the clock is answered', async () => {
+    it('rejects a call after ownership is lost, even if a wrong clock still shows a lease', async () => {
       await started(0);
       store.failures.set('renew', UNKNOWN);
       // All three clocks stand still here while the arbiter waits the lease out and gives the section away.
@@ -602,7 +602,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(2n);
     });
 
-    it('does not rest on a round that was on its way when the call came', async () => {
+    it('does not rely on a round that started before the call arrived', async () => {
       await started(0);
       store.held.add('confirm');
       const early = strictly(0);
@@ -619,7 +619,7 @@ describe('AllocNode', () => {
       expect(store.confirms).to.have.length(2);
     });
 
-    it('takes nothing from an epoch that was sealed while the round was on its way', async () => {
+    it('takes no number from an epoch that was sealed during the round', async () => {
       await started(0);
       store.held.add('confirm');
       const waiting = strictly(0);
@@ -633,7 +633,7 @@ describe('AllocNode', () => {
       expect(await waiting).to.equal('UNAVAILABLE');
     });
 
-    it('takes nothing from a later epoch than the one that was confirmed', async () => {
+    it('takes no number from a later epoch than the confirmed one', async () => {
       await started(0);
       store.held.add('confirm');
       const waiting = strictly(0);
@@ -835,7 +835,7 @@ describe('AllocNode', () => {
       expect(refusal(0)).to.deep.include({ code: 'NOT_OWNER', redirect: { id: 'b', address: 'b:1' } });
     });
 
-    it('stays sealed whatever becomes of the release, and repeats identical values', async () => {
+    it('stays sealed even if the release fails, and retries with identical values', async () => {
       await started(0);
       next(0, { count: 42 });
       store.failures.set('release', UNKNOWN);
@@ -864,7 +864,7 @@ describe('AllocNode', () => {
       expect(node.sectionCount).to.equal(0);
     });
 
-    it('whose release is refused although the section is ours ends this incarnation', async () => {
+    it('ends this incarnation if the release is refused while it still owns the section', async () => {
       await started(0);
       next(0);
       store.planMove(0);

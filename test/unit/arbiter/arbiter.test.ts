@@ -121,7 +121,7 @@ describe('arbiter', () => {
     }
   }
 
-  it("gives a silent one's sections away exactly when its lease is surely over, not one millisecond earlier", async () => {
+  it('reassigns the sections of a silent owner exactly when the lease wait ends', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
     arbiter.recordRenewal(a, [], 700n);
@@ -133,7 +133,7 @@ describe('arbiter', () => {
     expect(takeovers).to.deep.equal([{ cause: 'leaseOver', reason: 'lease over: a1', tookMs: WAIT_MS, skippedCount: 700n }]);
   });
 
-  it('counts from becoming leader for whoever it never heard: a former leader may have answered until then', async () => {
+  it('starts the wait at its election for an owner it never heard from', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(WAIT_MS - 1, b);
     expect(port.told).to.deep.equal([]);
@@ -154,7 +154,7 @@ describe('arbiter', () => {
     expect(port.told.length).to.equal(1);
   });
 
-  it('waits out a superseded run, though its successor is well', async () => {
+  it('waits for the lease of a superseded incarnation, even if its successor is alive', async () => {
     const newer = candidate('a1', 2);
     begin(viewOf([newer, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, b, newer.incarnation);
@@ -183,7 +183,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+4 a2']);
   });
 
-  it('answers no renewal of a run that it is disowning until the fate of the entry is known', async () => {
+  it('rejects renewals of an owner while its reassignment is pending', async () => {
     for (const outcome of [undefined, new SeqError('UNAVAILABLE', 'refused')]) {
       begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
       port.isSlow = true;
@@ -200,7 +200,7 @@ describe('arbiter', () => {
     }
   });
 
-  it('stops answering in the very step in which it decides', async () => {
+  it('stops renewing a lease in the same step that decides to reassign', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     let couldRenew: boolean | undefined;
     port.assign = () => {
@@ -225,7 +225,7 @@ describe('arbiter', () => {
     expect(port.decisions.length).to.be.within(3, 22);
   });
 
-  it('does not decide on what a former term decided: a late refusal opens nothing in the next one', async () => {
+  it('ignores a late result of a decision from an earlier term', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     port.isSlow = true;
     await pass(WAIT_MS, b);
@@ -364,7 +364,7 @@ describe('arbiter', () => {
     expect(arbiter.heardMsAgo(incarnation('a3'))).to.equal(undefined);
   });
 
-  it('gives away what a run had that was seen to end, in the turn in which it hears of it', async () => {
+  it('reassigns the sections of an incarnation at once when it is reported dead', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b])));
     await pass(1_000, a, b);
     port.current = { ...port.current!, allocs: [B], dead: new Set([a]) };
@@ -372,7 +372,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
   });
 
-  it('waits as long as is committed, not as the lease says: it was lowered a moment ago', async () => {
+  it('uses the committed wait after the lease was lowered', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(WAIT_MS * 2 - 1, b);
     expect(port.told).to.deep.equal([]);

@@ -46,7 +46,7 @@ describe('liveness', () => {
     expect(liveness.isLive(A, clock.now(), TERMS)).to.equal(false);
   });
 
-  it('never calls a run both living and expired, whatever the clocks do', () => {
+  it('never reports an incarnation as both alive and expired, whatever the clocks do', () => {
     liveness.recordRenewal(A, clock.now());
     for (const change of [() => clock.jumpWall(3_600_000), () => clock.jumpWall(-7_200_000), () => clock.suspend(60_000), () => clock.stall(1_500)]) {
       change();

@@ -73,7 +73,7 @@ describe('client/client', () => {
       await expectIdle(client, clock);
     });
 
-    it('goes on with a cluster that was restored from the one it began with', async () => {
+    it('follows a cluster that was restored from its original one', async () => {
       const [old, restored] = [await startNamed(OWN, 1), await startNamed(FOREIGN, 2, [OWN])];
       const client = await connectTo([old.address, restored.address], OWN);
       await client.next(5n);

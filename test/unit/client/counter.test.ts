@@ -39,16 +39,16 @@ describe('client/counter', () => {
     }
 
     const rows: [name: string, script: ScriptedCluster['script'], tookMs: number, stored: bigint[]][] = [
-      ['stores again if the owner says late, whatever its own clock says', [reserved(5n), verdict('late', 5n)], 0, [5n, 9n]],
+      ['writes again if the owner reports it late, whatever its own clock says', [reserved(5n), verdict('late', 5n)], 0, [5n, 9n]],
       ['is done if the owner says in time, whatever its own clock says', [reserved(5n), verdict('inTime', 5n)], 2_100, [5n]],
       ['is in time by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 1_999, [5n]],
-      ['is late by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 2_000, [5n, 9n]],
+      ['judges lateness by its own clock if no owner knows the reservation', [reserved(5n), verdict('unknown', 0n)], 2_000, [5n, 9n]],
       ['ignores the verdict of a second owner on another number', [reserved(5n), verdict('inTime', 7n)], 2_100, [5n, 9n]],
-      ['counts the time from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
+      ['measures the timeout from the first send', ['lost', reserved(5n), verdict('unknown', 0n)], 1_100, [5n, 9n]],
       ['stores nothing under a number without time left', [reserved(5n, 0), verdict('inTime', 5n)], 0, [9n]],
       ['does not count the time that settling takes', [reserved(5n), 'lost', verdict('unknown', 0n)], 1_900, [5n]],
       ['has ten seconds for a plain number', [{ seq: 5n }], 9_999, [5n]],
-      ['never takes a longer time from its table', [{ seq: 5n }], 10_000, [5n, 9n]],
+      ['never extends the timeout from its routing table', [{ seq: 5n }], 10_000, [5n, 9n]],
     ];
     for (const [name, script, tookMs, expected] of rows) {
       it(name, async () => {
@@ -72,7 +72,7 @@ describe('client/counter', () => {
       expect(kinds()).to.deep.equal([OP_KIND.reserve]);
     });
 
-    it('never settles after an error of the store', async () => {
+    it('never settles after the write callback fails', async () => {
       const error = new Error('connection lost during COMMIT');
       cluster.script = [...again];
       expect(await cluster.after(cluster.client.uid(1).write(() => Promise.reject(error)))).to.equal(error);
@@ -181,7 +181,7 @@ describe('client/counter', () => {
       });
     }
 
-    it('accepts another hash only from a new generation', async () => {
+    it('accepts a different key hash only from a new generation', async () => {
       const versions: unknown[] = [];
       for (const table of [withKeys(1), withKeys(2, 1), withKeys(3, 1, 8)]) {
         cluster.table = table;

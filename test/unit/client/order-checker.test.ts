@@ -13,7 +13,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal([]);
   });
 
-  it('tells a number at or below one that had returned before its call began, with who gave both', () => {
+  it('reports a number that does not exceed one returned before its call began, with both sources', () => {
     fixture.call().returns(2n ** 32n + 5n, { epoch: 3, endpoint: 'a:1' });
     fixture.call().returns(7n, { epoch: 4, endpoint: 'b:1' });
     const earlier = { seq: 2n ** 32n + 5n, epoch: 3, endpoint: 'a:1' };
@@ -26,7 +26,7 @@ describe('OrderChecker', () => {
     expect(fixture.reports).to.deep.equal(['5 after 5']);
   });
 
-  it('has nothing to say of calls that overlap, in whatever order they return', () => {
+  it('accepts overlapping calls in any order', () => {
     const [one, two, three] = [fixture.call(), fixture.call(), fixture.call()];
     two.returns(3n);
     one.returns(1n);

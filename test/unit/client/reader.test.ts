@@ -92,7 +92,7 @@ describe('client/reader', () => {
       });
     });
 
-    it('waits the stretched write timeout with a server of 0.1.0', async () => {
+    it('waits the drift-adjusted write timeout with a server of 0.1.0', async () => {
       cluster.hasWatch = false;
       cluster.answer = () => ({ seq: 1n });
       const call = stable({ after: 0n });
@@ -167,7 +167,7 @@ describe('client/reader', () => {
       }
     });
 
-    it('leaves an owner that has fallen silent', async () => {
+    it('leaves an owner that stops responding', async () => {
       await follow(0n);
       await cluster.clock.elapse(2_000);
       cluster.watch.emit('data', { events: [] });

@@ -54,7 +54,7 @@ describe('Lease', () => {
     }
   });
 
-  it('is over by uptime alone when someone set the date back during a suspend', () => {
+  it('expires by uptime if the date was set back during a suspend', () => {
     const clock = new VirtualClock();
     const lease = Lease.renewed({ sentAt: clock.now(), leaseMs: 3_000 });
     clock.suspend(3_000);
@@ -76,7 +76,7 @@ describe('Lease', () => {
 });
 
 describe('LeaseWait', () => {
-  it('is over only when all clocks say so', () => {
+  it('ends only when all clocks say so', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
     clock.suspend(10_000);
@@ -87,7 +87,7 @@ describe('LeaseWait', () => {
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(0);
   });
 
-  it('starts again once when a clock steps back, and is never blocked for longer', () => {
+  it('restarts at most once when a clock steps back', () => {
     const clock = new VirtualClock();
     const wait = new LeaseWait(clock.now());
     clock.advance(3_000);
@@ -119,7 +119,7 @@ describe('LeaseWait', () => {
     expect(wait.leftMsAt(clock.now(), 3_161)).to.equal(2_000);
   });
 
-  it('outlasts every lease it waits for, whatever two clocks do within the drift bound', () => {
+  it('outlasts the lease, for any two clocks within the drift bound', () => {
     const random = new SeededRandom(5);
     for (let turn = 0; turn < 20_000; turn++) {
       const terms = { leaseMs: 50 + random.below(10_000), driftPpm: random.below(200_001), marginMs: random.below(200) };
@@ -166,7 +166,7 @@ describe('lease terms', () => {
     checkElection({ leaseMs: DEFAULT_LEASE_TERMS.leaseMs, electionMaxMs: 1_000 });
   });
 
-  it('have defaults by which an election never costs a lease: two rounds after the last answered renewal, and time to find the leader', () => {
+  it('have defaults that let a lease survive an election of two rounds', () => {
     const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({ ...DEFAULT_LEASE_TERMS, renewEveryMs: DEFAULT_RENEW_EVERY_MS });
     // The leader dies with the next renewal on its way; the attempts go on all the while, so that one more is needed at the end.
     const worstMs = everyMs + 2 * 2 * DEFAULT_ELECTION_MIN_MS + attemptMs + retryAfterMs;
@@ -174,7 +174,7 @@ describe('lease terms', () => {
     expect(worstMs).to.be.below(DEFAULT_LEASE_TERMS.leaseMs);
   });
 
-  it('leave room for four lost renewals in a row, whatever the lease and the pace', () => {
+  it('tolerate four lost renewals in a row, for any lease and interval', () => {
     for (const leaseMs of [50, 99, 400, 1_000, 3_000, 10_000, 600_000]) {
       for (const renewEveryMs of [10, 100, 500, 60_000]) {
         const { everyMs, attemptMs, retryAfterMs } = renewalTimingOf({ leaseMs, renewEveryMs });
@@ -184,7 +184,7 @@ describe('lease terms', () => {
     }
   });
 
-  it('are refused with the arithmetic when they could not be kept', () => {
+  it('are rejected if unsafe, with the calculation in the message', () => {
     const rows: readonly (readonly [() => void, string])[] = [
       [() => checkRenewal({ leaseMs: 3_000, renewEveryMs: 751 }), '751ms x 4 = 3004ms > 3000ms'],
       [() => checkElection({ leaseMs: 2_000, electionMaxMs: 1_000 }), '2000ms <= 2 x 1000ms'],

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../../src/model/stable.js';
 
 describe('the write timeout', () => {
-  it('is stretched for a slow writer and a fast reader, plus the margin', () => {
+  it('is extended for clock drift between writer and reader, plus the margin', () => {
     expect(stableAfterMsOf({ writeTimeoutMs: 1_000, driftPpm: 100_000, marginMs: 7 })).to.equal(1_230);
     expect(stableAfterMsOf({ writeTimeoutMs: 1_000, driftPpm: 0, marginMs: 0 })).to.equal(1_000);
   });

@@ -136,7 +136,7 @@ describe('election', () => {
       });
     }
 
-    it('counts voters, not answers: a repeated grant is one vote, and a stranger has none', () => {
+    it('counts each voter once, and ignores votes of non-members', () => {
       const node = candidate({ voters: [1, 2, 3, 4, 5] });
       for (const from of [2, 2, 2, 9, 8]) node.hear({ from, term: 1, type: 'voteReply', granted: true });
       expect(node.core.role).to.equal('candidate');
@@ -144,7 +144,7 @@ describe('election', () => {
       expect(node.core.role).to.equal('leader');
     });
 
-    it('the first answer of a voter counts', () => {
+    it('counts only the first reply of a voter', () => {
       const node = candidate();
       for (const granted of [false, true]) node.hear({ from: 2, term: 1, type: 'voteReply', granted });
       expect(node.core.role).to.equal('candidate');
@@ -195,7 +195,7 @@ describe('election', () => {
       expect(node.sent('voteReply').map(({ granted }) => granted)).to.deep.equal([false]);
     });
 
-    it('a vote is spoken only once it is on disk; a crash before that leaves it free', () => {
+    it('persists a vote before sending it, and may vote again after an earlier crash', () => {
       const node = new TestNode({ isDiskSlow: true });
       node.hear(voteFrom(2, 1));
       expect(node.sent()).to.deep.equal([]);
@@ -230,7 +230,7 @@ describe('election', () => {
       expect(terms, 'nobody was asked for a vote that a crash could take back').to.deep.equal([0, 0, 0]);
     });
 
-    it('stepping down within a term does not free the vote', () => {
+    it('keeps its vote when it steps down within a term', () => {
       const node = leading();
       node.tick(node.core.options.electionTicks * 2);
       expect([node.core.role, node.core.term, node.core.votedFor]).to.deep.equal(['follower', 1, 1]);

@@ -64,7 +64,7 @@ describe('the figures of the paper', () => {
       return cluster;
     }
 
-    it('(c) with entry 2 of term 2 on a majority, nothing is committed', () => {
+    it('(c) does not commit entry 2 of term 2 although a majority has it', () => {
       const leader = atC().node(1);
       expect([leader.core.role, leader.core.term, leader.terms]).to.deep.equal(['leader', 4, [1, 2, 4]]);
       expect([1, 2, 3].map((id) => leader.core.progressOf(id).match >= 2)).to.deep.equal([true, true, true]);

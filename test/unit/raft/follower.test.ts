@@ -70,7 +70,7 @@ describe('a follower', () => {
     }
   });
 
-  it('does not truncate for an old append that was overtaken', () => {
+  it('does not truncate its log for a stale append', () => {
     const node = following({ terms: [4] });
     node.hear(append({ previous: [1, 4], terms: [4, 4, 4] }));
     node.hear(append({ previous: [1, 4], terms: [4] }));
@@ -78,7 +78,7 @@ describe('a follower', () => {
     expect(node.sent('appendReply').map(({ index }) => index)).to.deep.equal([4, 2]);
   });
 
-  it('drops an append that has a hole', () => {
+  it('drops an append with a gap', () => {
     const node = following();
     const [first, , third] = entriesOf([4, 4, 4]);
     node.hear({ from: 2, term: 4, type: 'append', previousIndex: 0, previousTerm: 0, commitIndex: 3, entries: [first!, third!] });
@@ -94,7 +94,7 @@ describe('a follower', () => {
       expect(node.appliedTexts).to.deep.equal(['1@4', '2@4', '3@4']);
     });
 
-    it('no further than the last new entry: what lies behind it was not compared', () => {
+    it('only up to the last entry that the append matched', () => {
       const node = following({ terms: [1, 2, 3] });
       node.hear(append({ previous: [0, 0], terms: [1], commit: 3 }));
       expect(node.core.log.commitIndex).to.equal(1);
@@ -147,7 +147,7 @@ describe('a follower', () => {
       expect([node.terms, node.sent('appendReply')]).to.deep.equal([[4], []]);
     });
 
-    it('does not take the write of replaced entries for that of the new ones (ABA)', () => {
+    it('does not mistake the write of replaced entries for that of their replacements (ABA)', () => {
       const node = following({ terms: [1], isDiskSlow: true });
       node.hear(append({ previous: [1, 1], terms: [4], term: 4 }));
       node.hear({ ...append({ previous: [1, 1], terms: [5], term: 5 }), from: 3 });
@@ -179,7 +179,7 @@ describe('a follower', () => {
       expect([log.commitIndex, log.lastIndex]).to.deep.equal([1, 2]);
     });
 
-    it('takes what was applied for committed, although the commit index on disk lags', () => {
+    it('treats applied entries as committed, even if the stored commit index lags', () => {
       const node = new TestNode({ terms: [1, 1, 1], hardState: { commitIndex: 1 }, appliedIndex: 2 });
       expect([node.core.log.commitIndex, node.core.log.appliedIndex]).to.deep.equal([2, 2]);
     });

@@ -113,7 +113,7 @@ describe('joint consensus (Raft 6)', () => {
       });
     }
 
-    it('is not left before the change that entered it is committed (Raft hazard 23)', () => {
+    it('is not left until the change that entered it is committed (Raft hazard 23)', () => {
       const leader = settled();
       leader.change('v4 r3');
       acknowledge(leader, { from: 2 });
@@ -123,7 +123,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(leader.members).to.equal('1 2 4&1 2 3 *');
     });
 
-    it('is left by the next leader when the one that entered it is gone (Raft hazard 24)', () => {
+    it('is left by the next leader if the first one fails (Raft hazard 24)', () => {
       const cluster = new Cluster({ size: 3 });
       const first = cluster.elect(1);
       first.change('l3', 'implicit');
@@ -156,7 +156,7 @@ describe('joint consensus (Raft 6)', () => {
       expect(cluster.node(1).members).to.equal('1 2');
     });
 
-    it('is left after a transfer that was under way and failed: the next applied entry tries again', () => {
+    it('is left at the next applied entry after a failed leadership transfer', () => {
       const leader = settled();
       leader.change('v4 r3');
       leader.do((core) => core.transferLeader(3));

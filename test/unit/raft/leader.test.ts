@@ -104,7 +104,7 @@ describe('a leader', () => {
       expect(leader.sent('append').map(({ to, commitIndex, entries }) => [to, commitIndex, entries.length])).to.deep.equal([[3, 2, 0]]);
     });
 
-    it('may commit before its own disk has it, and applies it only after', () => {
+    it('may commit an entry before writing it, but applies it only afterwards', () => {
       const leader = leading();
       acknowledge(leader, { from: 2 });
       leader.isDiskSlow = true;
@@ -130,7 +130,7 @@ describe('a leader', () => {
     });
   });
 
-  describe('commits entries of former terms only by way of its own (Raft 5.4.2)', () => {
+  describe('commits entries of earlier terms only through one of its own term (Raft 5.4.2)', () => {
     const rows: readonly { acknowledged: number; committed: number }[] = [
       { acknowledged: 1, committed: 0 },
       { acknowledged: 2, committed: 0 },
@@ -249,7 +249,7 @@ describe('a leader', () => {
   describe('bounds what is not committed', () => {
     const command = 'x'.repeat(100);
 
-    it('refuses a proposal beyond the limit, and takes it again when room is made', () => {
+    it('rejects proposals beyond the limit, and accepts them again when there is room', () => {
       const leader = leading({ maxUncommittedBytes: 299 });
       expect([1, 2, 3].map(() => leader.propose(command).type)).to.deep.equal(['accepted', 'accepted', 'refused']);
       expect(leader.propose(command)).to.deep.equal({ type: 'refused', why: 'tooMuchUncommitted' });
@@ -270,7 +270,7 @@ describe('a leader', () => {
     });
   });
 
-  it('tells in a heartbeat no commit index beyond what that follower is known to hold', () => {
+  it('caps the commit index in a heartbeat at the match index of the follower', () => {
     const leader = leading();
     leader.propose('a', 'b');
     acknowledge(leader, { from: 2 });

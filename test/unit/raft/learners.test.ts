@@ -63,7 +63,7 @@ describe('a learner (thesis 4.2.1)', () => {
   });
 
   for (const type of ['vote', 'preVote'] as const) {
-    it(`grants a ${type} when it is asked: it may have been promoted and not know it yet`, () => {
+    it(`grants a ${type} in case it was promoted without knowing`, () => {
       const node = new TestNode({ ...MEMBERS, id: 3 });
       node.hear({ from: 2, term: 2, type, lastIndex: 11, lastTerm: 1, isTransfer: false });
       expect(node.sent().map((message) => [message.type, 'granted' in message && message.granted])).to.deep.equal([[`${type}Reply`, true]]);

@@ -44,7 +44,7 @@ describe('RaftLog', () => {
     expect([0, 2, 3, 4, 5].map((index) => log.termAt(index))).to.deep.equal([0, 1, 2, 3, undefined]);
   });
 
-  it('refuses to append with a hole', () => {
+  it('rejects an append that leaves a gap', () => {
     expect(() => logOf([1]).log.append(entriesOf([1], 3))).to.throw('entries are contiguous');
   });
 
@@ -273,7 +273,7 @@ describe('RaftLog', () => {
   describe('after what was compacted away (start at index 3, term 2)', () => {
     const START = { index: 3, term: 2 };
 
-    it('knows the term of the last compacted entry, and of nothing before it: missing is not zero (Raft hazard 16)', () => {
+    it('knows the term of the last compacted entry, but of no earlier one (Raft hazard 16)', () => {
       const { log } = logOf([2, 3], [3], { start: START });
       expect([log.firstIndex, log.lastIndex]).to.deep.equal([4, 6]);
       expect([0, 1, 2, 3, 4, 5, 6, 7].map((index) => log.termAt(index))).to.deep.equal([undefined, undefined, undefined, 2, 2, 3, 3, undefined]);

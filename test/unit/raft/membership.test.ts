@@ -15,7 +15,7 @@ const TAKEN = { type: 'confChange', isEmpty: false };
 
 describe('a membership change', () => {
   describe('that may not be made now becomes an empty entry in its place', () => {
-    it('while another one is not applied: one at a time', () => {
+    it('while another change is not yet applied', () => {
       const leader = settled();
       leader.change('v4');
       leader.change('v5');
@@ -35,7 +35,7 @@ describe('a membership change', () => {
       expect(lastOf(leader)).to.deep.equal(REFUSED);
     });
 
-    it('before all that a leader found in its log is applied: a change may be in it (Raft hazard 22)', () => {
+    it('until the leader has applied all entries that it inherited (Raft hazard 22)', () => {
       const leader = leading({ terms: [1] });
       leader.change('v4');
       expect(lastOf(leader)).to.deep.equal(REFUSED);
@@ -160,14 +160,14 @@ describe('a membership change', () => {
       return node;
     }
 
-    it('who has committed a change and not applied it does not campaign', () => {
+    it('does not campaign with a committed change that is not yet applied', () => {
       const node = lagging();
       node.tick(100);
       node.campaign();
       expect([node.core.role, node.core.log.commitIndex, node.core.log.appliedIndex]).to.deep.equal(['follower', 3, 1]);
     });
 
-    it('not when its leader wants it to either', () => {
+    it('ignores TimeoutNow with a committed change that is not yet applied', () => {
       const node = lagging();
       node.hear({ from: 2, term: 1, type: 'timeoutNow' });
       expect([node.core.role, node.core.term]).to.deep.equal(['follower', 1]);
@@ -235,7 +235,7 @@ describe('a membership change', () => {
     });
   });
 
-  it('a removed node that does not know it disturbs nobody (Raft hazard 9)', () => {
+  it('a node that is unaware of its removal does not disrupt the cluster (Raft hazard 9)', () => {
     const cluster = new Cluster({ size: 3 });
     const leader = cluster.elect(1);
     cluster.isolate(3);

@@ -50,27 +50,27 @@ describe('PreVote and CheckQuorum', () => {
       expect(node.sent('preVoteReply').map(({ granted }) => granted)).to.deep.equal([true, true]);
     });
 
-    it('one of a former term is answered with a refusal that tells the term (else the two wait for ever)', () => {
+    it('rejects a pre-vote of an earlier term and returns the current term', () => {
       const node = new TestNode({ hardState: { term: 7 } });
       node.hear({ from: 2, term: 3, type: 'preVote', lastIndex: 9, lastTerm: 2 });
       expect(node.sent()).to.deep.equal([{ from: 1, to: 2, term: 7, type: 'preVoteReply', granted: false }]);
     });
 
-    it('a refusal of a later term is adopted', () => {
+    it('adopts the later term of a rejection', () => {
       const node = new TestNode({ hardState: { term: 2 } });
       node.campaign();
       node.hear({ from: 2, term: 7, type: 'preVoteReply', granted: false });
       expect([node.core.role, node.core.term]).to.deep.equal(['follower', 7]);
     });
 
-    it('a grant for a round of before does not count', () => {
+    it('ignores a grant from an earlier round', () => {
       const node = new TestNode({ hardState: { term: 2 } });
       node.campaign();
       for (const from of [2, 3]) node.hear({ from, term: 9, type: 'preVoteReply', granted: true });
       expect([node.core.role, node.core.term]).to.deep.equal(['preCandidate', 2]);
     });
 
-    it('a pre-candidate forgets the leader, so that two of them can help each other', () => {
+    it('a pre-candidate forgets the leader, so it can grant other pre-votes', () => {
       const node = new TestNode({ hardState: { term: 1 } });
       node.hear({ from: 3, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
       node.timeOut();
@@ -146,7 +146,7 @@ describe('PreVote and CheckQuorum', () => {
       expect([leader.core.role, leader.core.term, cluster.node(3).core.leaderId]).to.deep.equal(['leader', 1, 1]);
     });
 
-    it('a node that is heard and does not hear cannot depose the leader', () => {
+    it('a node that can send but not receive cannot depose the leader', () => {
       const cluster = new Cluster({ size: 3 });
       const leader = cluster.elect(1);
       for (const from of [1, 2]) cluster.cut({ from, to: 3 });
@@ -192,7 +192,7 @@ describe('PreVote and CheckQuorum', () => {
       expect(new Set(cluster.nodes.map(({ core }) => core.leaderId)).size).to.equal(1);
     });
 
-    it('a leader that hears nobody, while all hear it, makes room for one that does', () => {
+    it('a leader that can send but not receive is replaced', () => {
       const cluster = new Cluster({ size: 3 });
       const old = cluster.elect(1);
       for (const from of [2, 3]) cluster.cut({ from, to: 1 });

@@ -162,7 +162,7 @@ describe('Progress', () => {
     expect([copy.state, copy.match, copy.next]).to.deep.equal(['probe', 0, 31]);
   });
 
-  it('keeps match below next, whatever happens to it (Raft hazard 20)', () => {
+  it('always keeps match below next (Raft hazard 20)', () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(fc.integer({ min: 0, max: 6 }), fc.nat(30), fc.nat(30)), { maxLength: 60 }), (events) => {
         const progress = new Progress(1, { messages: 3, bytes: 50 });

@@ -115,7 +115,7 @@ describe('quorum', () => {
     const indexes = fc.array(fc.option(fc.integer({ min: 0, max: 20 }), { nil: undefined }), { minLength: 10, maxLength: 10 });
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 10, maxLength: 10 });
 
-    it('commits the largest index for which more than half of each list has at least that', () => {
+    it('commits the largest index that a majority of each voter set has reached', () => {
       fc.assert(
         fc.property(half, half, indexes, (incoming, outgoing, known) => {
           const has = (index: number) => (id: number) => (known[id] ?? 0) >= index;
@@ -143,7 +143,7 @@ describe('quorum', () => {
       );
     });
 
-    it('does not care in which order the voters are (Raft hazard 21)', () => {
+    it('does not depend on the order of the voters (Raft hazard 21)', () => {
       fc.assert(
         fc.property(half, indexes, (ids, known) => {
           const backwards = [...ids].reverse();

@@ -10,7 +10,7 @@ describe('random worlds (pure cores: changes of members, snapshots, loss, repeti
   this.timeout(Math.max(60_000, SEEDS * 300));
 
   for (const size of [3, 5]) {
-    it(`${SEEDS} seeds with ${size} nodes: what Raft promises holds after every step, and all are one when the world heals`, () => {
+    it(`${SEEDS} seeds with ${size} nodes: Raft invariants hold after every step, and replicas converge after the faults end`, () => {
       const totals = { leaders: 0, committed: 0, reads: 0, memberships: 0, snapshots: 0 };
       for (let seed = FIRST; seed <= LAST; seed += 1) {
         const world = new Simulation({ seed, size });

@@ -43,7 +43,7 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect([leader.reads, leader.core.log.commitIndex]).to.deep.equal([[{ context: 1, index: 1 }], 2]);
   });
 
-  it('a late answer to a former round never confirms a later read', () => {
+  it('a late reply to an earlier round never confirms a later read', () => {
     const leader = settled();
     leader.readIndex(1);
     answer(leader, { from: 2, readRound: 1 });
@@ -74,14 +74,14 @@ describe('ReadIndex (Raft 8, thesis 6.4)', () => {
     expect(leader.reads.map(({ context }) => context)).to.deep.equal([1, 2]);
   });
 
-  it('an answer of another term confirms nothing', () => {
+  it('a reply from another term confirms no read', () => {
     const leader = settled({ hardState: { term: 4 } });
     leader.readIndex(1);
     for (const from of [2, 3]) leader.hear({ from, term: 4, type: 'heartbeatReply', readRound: 1 });
     expect(leader.reads).to.deep.equal([]);
   });
 
-  it('waits until the leader has committed an entry of its own term, and begins its round only then', () => {
+  it('starts its round only after the leader has committed an entry of its own term', () => {
     const leader = leading({ terms: [1, 1], hardState: { term: 1, commitIndex: 1 } });
     expect(leader.readIndex(1)).to.equal(true);
     leader.tick();
@@ -205,7 +205,7 @@ describe('reads on a follower', () => {
 });
 
 describe('the reads that wait', () => {
-  it('are no more than 10,000, those of followers and early ones among them; then nobody is answered', () => {
+  it('are limited to 10,000, including forwarded and early reads', () => {
     for (const leader of [settled(), leading()]) {
       for (let context = 1; context <= 9_999; context += 1) leader.core.readIndex(context);
       leader.hear({ from: 2, term: 0, type: 'readIndex', context: 1 });
@@ -225,7 +225,7 @@ describe('the reads that wait', () => {
   });
 });
 
-describe('lease reads (off unless asked for)', () => {
+describe('lease reads (off by default)', () => {
   it('are answered at once, without a round', () => {
     const leader = settled({ readOnly: 'lease' });
     leader.readIndex(7);
@@ -240,7 +240,7 @@ describe('lease reads (off unless asked for)', () => {
     expect(leader.reads).to.deep.equal([{ context: 7, index: 2 }]);
   });
 
-  it('need a round once somebody was told to campaign in spite of the leader, for the rest of the term (Raft hazard 44)', () => {
+  it('need a quorum round for the rest of the term after a leadership transfer starts (Raft hazard 44)', () => {
     const leader = settled({ readOnly: 'lease' });
     leader.do((core) => core.transferLeader(2));
     leader.readIndex(1);

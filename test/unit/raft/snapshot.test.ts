@@ -155,7 +155,7 @@ describe('snapshots (Raft 7)', () => {
       expect([node.core.log.appliedIndex, node.disk.firstIndex, node.disk.confState]).to.deep.equal([11, 12, confState]);
     });
 
-    it('moves log, state, members, applied index and hard state in one write (Raft hazards 30, 31)', () => {
+    it('replaces log, state, members, applied index and hard state in one write (Raft hazards 30, 31)', () => {
       const node = following({ terms: [1, 1, 1] });
       node.hear(install(11));
       const [batch] = node.disk.installs;
@@ -197,7 +197,7 @@ describe('snapshots (Raft 7)', () => {
       expect([node.core.log.appliedIndex, node.appliedTexts]).to.deep.equal([12, ['a']]);
     });
 
-    it('does not campaign while it is not on disk', () => {
+    it('does not campaign until the snapshot is on disk', () => {
       const node = following({ isDiskSlow: true });
       node.hear(install(11));
       expect(node.core.isPromotable).to.equal(false);

@@ -55,7 +55,7 @@ describe('bootstrapper', () => {
     expect(store.state.level).to.equal(0);
   });
 
-  it('commits key slots and the write timeout only in a new cluster whose members all know them', () => {
+  it('commits key slots and the write timeout only in a new cluster whose members all support them', () => {
     heard.add(2).add(3);
     const added = { keySlots: makeKeySlots(64, Buffer.alloc(16, 1)), writeTimeoutMs: 1_000 };
     const bootstrap = { geometry: GEOMETRY, lease: INIT.lease, raiseBy: INIT.raiseBy, ...added };
@@ -71,7 +71,7 @@ describe('bootstrapper', () => {
     expect(store.state.table()).to.deep.include(added);
   });
 
-  it('founds nothing while a member was never heard: a wiped directory and one that never ran are no cluster', async () => {
+  it('does not bootstrap until every member has been heard from', async () => {
     const members = bootstrapper();
     members.reconcile();
     heard.add(2);

@@ -73,7 +73,7 @@ describe('the level of a cluster', () => {
     }
   }
 
-  it('rises 24 h after nobody of an older level was seen, and not a look earlier', () => {
+  it('rises exactly 24 h after the last node of an older level was seen', () => {
     pass(RISES_AFTER_MS - 1_000);
     expect(proposed).to.deep.equal([]);
     expect(keeper.risesInMs).to.equal(1_000);
@@ -168,7 +168,7 @@ describe('the level of a cluster', () => {
     expect(level).to.equal(1);
   });
 
-  it('refuses AllocSvrs that do not know it, with what to do', () => {
+  it('rejects AllocSvrs that do not support it, and says what to do', () => {
     level = 1;
     expect(() => keeper.admitAlloc(A, 0)).to.throw(
       SeqError,

@@ -88,7 +88,7 @@ describe('group admin', () => {
     expect(fixture.admin.list().at(-1)).to.include({ id: joiningMember.id, role: 'learner', wantsVote: true });
   });
 
-  it('promotes a learner by itself once it has come to where the leader was, and not before', async () => {
+  it('promotes a learner automatically, but only after it has caught up', async () => {
     await fixture.admin.add(joiningMember);
     fixture.learn(LAST - 1_000);
     fixture.admin.reconcile();

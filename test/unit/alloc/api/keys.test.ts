@@ -41,7 +41,7 @@ describe('keys on an AllocSvr', () => {
       fixture.enableKeys();
     });
 
-    it('have one counter in frames and unary calls, byte for byte, and never that of a uid', async () => {
+    it('share one counter in frames and unary calls, compared by bytes and separate from uids', async () => {
       const keys = ['42', '\ufeff42', '\u00e9', 'e\u0301', '\u0000', '😀'.repeat(128)];
       const ops = keys.map((on) => ({ on }));
       expect(await fixture.frame([{ on: 42n, count: 9 }])).to.deep.equal([1n]);
@@ -58,7 +58,7 @@ describe('keys on an AllocSvr', () => {
       expect(await fixture.frame([{ on: 'a' }, { on: 'a', floor: 2n }])).to.deep.equal([2n, 3n]);
     });
 
-    it('fail alone if they are empty, too long or ill-formed', async () => {
+    it('fail individually if empty, too long or malformed', async () => {
       await fixture.frame(['a', 'b', 'c', 'd', 'e', 'f'].map((on) => ({ on })));
       for (const on of ['', 'x'.repeat(513), Buffer.of(0xed, 0xa0, 0x80)]) {
         const [bad, good] = await fixture.frame([{ on }, { on: 'a' }]);
@@ -68,7 +68,7 @@ describe('keys on an AllocSvr', () => {
       expect(items.map(({ seq, error }) => error?.code ?? seq)).to.deep.equal(['INVALID_ARGUMENT', 2n]);
     });
 
-    it('are not repaired in a unary call', async () => {
+    it('are rejected, not repaired, if malformed in a unary call', async () => {
       expect(await failureOf(fixture.call('nextKey', Buffer.of(0x0a, 1, 0xff)))).to.match(/^INVALID_ARGUMENT.*well-formed UTF-8/);
     });
 
@@ -113,7 +113,7 @@ describe('keys on an AllocSvr', () => {
       expect([await waiting, await fixture.frame([{ on: 'a' }])].flat()).to.deep.equal(['INVALID_ARGUMENT', 'INVALID_ARGUMENT']);
     });
 
-    it('keep their slots: a table with another secret is rejected', () => {
+    it('keep their slots: a table with another hash secret is rejected', () => {
       const assignment = fixture.store.assignment();
       const table = { ...assignment.table, version: { ...fixture.version, value: 99 }, keySlots: { ...KEY_SLOTS, secret: new Uint8Array(16) } };
       expect(() => fixture.node.adopt({ ...assignment, table })).to.throw('key slots never change');

@@ -51,7 +51,7 @@ describe('readers of an AllocSvr', () => {
       'an advance': () => fixture.call('advance', { uid: on, to: 3n }),
     };
     for (const [name, move] of Object.entries(PLAIN)) {
-      it(`is held for the write timeout by ${name}`, async () => {
+      it(`is held back for the write timeout by ${name}`, async () => {
         await write('a');
         expect(await stable()).to.equal(1n);
         await move();
@@ -60,7 +60,7 @@ describe('readers of an AllocSvr', () => {
       });
     }
 
-    it('is not known while plain numbers from before the first question are open', async () => {
+    it('is unknown while unreserved numbers from before the first query may be open', async () => {
       fixture.enableKeys();
       await fixture.frame([
         { on: 'a', kind: 'reserve', id: 'a' },
@@ -78,7 +78,7 @@ describe('readers of an AllocSvr', () => {
       expect(await stable()).to.equal(1n);
     });
 
-    it('is not known to a new owner for the write timeout after the grant', async () => {
+    it('is unknown to a new owner for the write timeout after the grant', async () => {
       await reserve('a');
       await stable();
       assign('a', 0);
@@ -99,7 +99,7 @@ describe('readers of an AllocSvr', () => {
   });
 
   describe('a reservation', () => {
-    it('is repeated with the same number and the time that is left', async () => {
+    it('returns the same number on a retry, with the remaining time', async () => {
       await reserve('é');
       await fixture.clock.elapse(300);
       expect(await reserve('é')).to.include({ seq: 1n, lastsMs: 700 });
@@ -110,7 +110,7 @@ describe('readers of an AllocSvr', () => {
       expect(await settle('é')).to.include({ outcome: SettleOutcome.SETTLE_OUTCOME_IN_TIME });
     });
 
-    it('is late after the timeout that came with it, even while it is open and the timeout was raised', async () => {
+    it('expires by its original timeout, even if the timeout was raised since', async () => {
       await reserve('a');
       fixture.store.writeTimeoutMs = 5_000;
       assign('a', 1);
@@ -202,7 +202,7 @@ describe('readers of an AllocSvr', () => {
     });
     afterEach(() => stream.emit('cancelled'));
 
-    it('begins with the current state, and then reports only what is above its cursor', async () => {
+    it('starts with the current state, then reports only changes above its cursor', async () => {
       stream.send({ remove: [7] });
       await write('a');
       await Promise.all([reserve('b'), reserve('c')]);
@@ -221,7 +221,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(1)).to.deep.equal(['7: 3 of 3']);
     });
 
-    it('reports by its own timer what ends by time', async () => {
+    it('reports an expiry without a further call', async () => {
       await fixture.frame([{ on }]);
       expect(await eventsWithin(STABLE_AFTER_MS - 1)).to.deep.equal(['7: 0 of 1']);
       expect(await eventsWithin(101)).to.deep.equal(['7: 1 of 1']);
@@ -264,7 +264,7 @@ describe('readers of an AllocSvr', () => {
       expect(await eventsWithin(50)).to.deep.equal(['7: 1 of 1', '7: 3 of 3']);
     });
 
-    it('is woken with many others spread over the write timeout after a takeover', async () => {
+    it('is spread out with many others over the write timeout after a takeover', async () => {
       assign('a', 1);
       for (const [batch, length] of [UNSPREAD_WATCHES_MAX, 1_000, 1_000].entries())
         stream.send({ add: Array.from({ length }, (_, at) => ({ ...watchOf(1_000 + at), watchId: 1_000 * (batch + 1) + at })) });

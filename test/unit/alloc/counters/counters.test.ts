@@ -46,7 +46,7 @@ describe('SectionCounters', () => {
     expect(section.next(slot(0), 1)).to.equal(undefined);
   });
 
-  it('says exact: false of a uid that was not touched since base, and exact: true once it was', () => {
+  it('reports exact: true only for a uid that was used since base', () => {
     const section = counters(500n, 600n);
     expect(section.current(slot(3))).to.deep.equal({ seq: 500n, exact: false });
     section.next(slot(4), 1);
@@ -213,7 +213,7 @@ describe('SectionCounters', () => {
       expect(to.digest()).to.not.equal(from.digest());
     });
 
-    it('changes its digest with any single counter, flag, default, page or size', () => {
+    it('changes its digest when any counter, flag, default, page or size changes', () => {
       const random = new SeededRandom(2);
       for (let round = 0; round < 150; round++) {
         const from = randomCounters(random);

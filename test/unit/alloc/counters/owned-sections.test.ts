@@ -53,7 +53,7 @@ describe('OwnedSections', () => {
     const shown = (wanted: (window: WindowRange) => boolean = () => true): unknown[] =>
       sections.giveUpIdle(wanted).map(({ firstSection, sectionCount, epoch, base }) => [firstSection, sectionCount, epoch, base]);
 
-    it('by ranges between those in use, and never opens them in this epoch again', () => {
+    it('releases unused sections as ranges, and never reopens them in that epoch', () => {
       sections.adopt([run(0, 10, 1, { base: 5n, leaving: true }), run(20, 5, 2), run(30, 1, 3, { leaving: true })]);
       get(3);
       get(7);
@@ -165,7 +165,7 @@ describe('OwnedSections', () => {
     expect(gone.isOpen).to.equal(false);
   });
 
-  it('does not resurrect old memory when a section comes back at a later epoch (A -> B -> A)', () => {
+  it('discards old counters when a section returns at a later epoch (A -> B -> A)', () => {
     sections.adopt([run(0, 1, 1)]);
     const old = get(0)!;
     old.take(0 as Slot, 50);
@@ -176,7 +176,7 @@ describe('OwnedSections', () => {
     expect(fresh.take(0 as Slot, 1)).to.equal(401n);
   });
 
-  it('opens an epoch at most once: what was lost is not made again from base', () => {
+  it('opens an epoch at most once, so lost counters never restart from base', () => {
     sections.adopt([run(0, 1, 2)]);
     get(0);
     sections.adopt([]);
@@ -203,7 +203,7 @@ describe('OwnedSections', () => {
     const handoff = { epoch: 1 as Epoch, digest: 'ab'.repeat(32), from: 'b' as AllocId };
     const installed = new SectionCounters({ uidCount: 10, base: 5n as Seq, maxSeq: 5n as Seq });
 
-    it('are opened by nobody until they are installed, and then once', () => {
+    it('stay closed until the handoff is installed, which happens once', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       expect(get(0)).to.equal(undefined);
       expect(sections.awaitedSections()).to.deep.equal([0]);
@@ -213,7 +213,7 @@ describe('OwnedSections', () => {
       expect(sections.awaitedSections()).to.deep.equal([]);
     });
 
-    it('begin at base for good when nothing came', () => {
+    it('start at base and ignore a late handoff if none arrived in time', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       sections.install(0 as SectionId, 2 as Epoch, undefined);
       expect(get(0)?.take(0 as Slot, 1)).to.equal(51n);
@@ -221,14 +221,14 @@ describe('OwnedSections', () => {
       expect(get(0)?.take(0 as Slot, 1)).to.equal(52n);
     });
 
-    it('are not installed into another epoch, whatever the table says: only the opener of the very next may', () => {
+    it('accept a handoff only from the directly preceding epoch', () => {
       sections.adopt([run(0, 1, 3, { base: 50n, handoff })]);
       expect(sections.awaitedSections()).to.deep.equal([]);
       expect(sections.install(0 as SectionId, 3 as Epoch, installed)).to.equal(false);
       expect(get(0)?.take(0 as Slot, 1)).to.equal(51n);
     });
 
-    it('come too late for an epoch that is over', () => {
+    it('reject a handoff after their epoch has ended', () => {
       sections.adopt([run(0, 1, 2, { base: 50n, handoff })]);
       sections.adopt([]);
       expect(sections.install(0 as SectionId, 2 as Epoch, installed)).to.equal(false);

@@ -80,7 +80,7 @@ describe('SectionAllocator', () => {
     expect(dueCount).to.equal(before);
   });
 
-  it('lets a number above the old ceiling leave only after the raise', async () => {
+  it('returns a number above the old ceiling only after the raise', async () => {
     const allocator = open();
     allocator.take(slot(0), 100);
     allocator.takeRaise();
@@ -197,7 +197,7 @@ describe('SectionAllocator', () => {
       expect(dueCount).to.equal(0);
     });
 
-    it(`raises nothing that was due before ${end}`, () => {
+    it(`drops a pending raise after ${end}`, () => {
       const allocator = open();
       allocator.take(slot(0), 80);
       expect(dueCount).to.equal(1);

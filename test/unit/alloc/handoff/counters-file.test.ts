@@ -70,7 +70,7 @@ describe('CountersFile', () => {
     expect(new SectionCounters({ ...options, base: keys.trueMax, installed: found[2] }).next(49_999 as Slot, 1)).to.equal(11n);
   });
 
-  it('is synced before it takes its name, and the folder after that: a power cut leaves the former one or all of this one', async () => {
+  it('syncs the file, renames it, then syncs the directory, so a power cut leaves a whole file', async () => {
     await file.save(all, CLUSTER);
     const syncs: (readonly string[])[] = [];
     const restore = await onSync(path, () => syncs.push(readdirSync(folder)));
@@ -94,7 +94,7 @@ describe('CountersFile', () => {
     expect(await load()).to.have.length(2);
   });
 
-  it('is refused when any of its bytes is another one, or missing', async () => {
+  it('rejects a file with any changed or missing byte', async () => {
     await file.save(all, CLUSTER);
     const bytes = readFileSync(path);
     for (let at = 0; at < bytes.length; at += 37) {

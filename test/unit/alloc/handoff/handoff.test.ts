@@ -185,7 +185,7 @@ describe('the handoff', () => {
   });
 
   describe('sealing', () => {
-    it('never lets a sealed epoch serve or raise again, whatever becomes of the release', async () => {
+    it('never serves or raises a sealed epoch, even if the release fails', async () => {
       takes(0, 0, 42);
       fixture.failures.set('release', UNKNOWN);
       plan(b, 0);
@@ -221,7 +221,7 @@ describe('the handoff', () => {
       expect(await fixture.later(a, 1)).to.equal('UNAVAILABLE');
     });
 
-    it('does not end it when a repeat is refused because the first one got through', async () => {
+    it('keeps running if a retried release is refused because the first succeeded', async () => {
       takes(0, 0, 42);
       fixture.isPushing = false;
       fixture.lost.add('release');
@@ -272,7 +272,7 @@ describe('the handoff', () => {
       expect(typesOf(b)).to.include('handoffFellBack').and.not.include('handoffInstalled');
     };
 
-    it('comes before the first answer, of current too', async () => {
+    it('happens before the first answer, including for current', async () => {
       await arrived();
       const reading = fixture.current(b, 0, 1);
       expect(reading).to.be.instanceOf(Promise);
@@ -281,7 +281,7 @@ describe('the handoff', () => {
       expect(await reading).to.deep.equal({ seq: 7n, exact: true, epoch: 2 });
     });
 
-    it('gives up after its limit, for good: whatever comes later changes nothing', async () => {
+    it('times out permanently and ignores a late handoff', async () => {
       await arrived();
       await fixture.clock.elapse(INSTALL_LIMIT_MS - 10);
       expect(fixture.next(b, 0)).to.equal('waits');
@@ -327,7 +327,7 @@ describe('the handoff', () => {
       }),
     };
     for (const [what, tamper] of Object.entries(lies)) {
-      it(`takes nothing from whoever sends ${what}`, async () => {
+      it(`installs nothing from a sender of ${what}`, async () => {
         takes(0, 0, 42);
         takes(0, 1, 7);
         fixture.faults.tamper = tamper;
@@ -353,7 +353,7 @@ describe('the handoff', () => {
       expect(fixture.current(b, 0, 1)).to.deep.include({ seq: 7n, exact: true });
     });
 
-    it('is for the opener of the very next epoch: after another owner it begins at base', async () => {
+    it('starts at base if another owner came in between', async () => {
       await arrived();
       fixture.crash(b);
       const c = await fixture.start('c');
@@ -364,7 +364,7 @@ describe('the handoff', () => {
       expect(fixture.current(c, 0, 1)).to.deep.equal({ seq: 142n, exact: false, epoch: 3 });
     });
 
-    it('ignores a hand-off of an epoch that is not the one before, whatever the table says', async () => {
+    it('ignores a handoff that is not from the preceding epoch', async () => {
       await arrived();
       const old = fixture.assignmentOf(b).windows[0]!.handoff!;
       const c = await fixture.start('c');
@@ -381,7 +381,7 @@ describe('the handoff', () => {
       expect(fixture.current(c, 0, 1)).to.deep.equal({ seq: 142n, exact: false, epoch: 3 });
     });
 
-    it('never happens to what was opened in that epoch already', async () => {
+    it('never overwrites a section that is already open in that epoch', async () => {
       await arrived();
       await fixture.clock.elapse(INSTALL_LIMIT_MS + 10);
       expect(fixture.next(b, 0, { slot: 1 })).to.equal(43n);
@@ -394,7 +394,7 @@ describe('the handoff', () => {
       expect(fixture.next(b, 0, { slot: 1 })).to.equal(44n);
     });
 
-    it('is called off when the section is lost meanwhile', async () => {
+    it('is cancelled if the section is lost meanwhile', async () => {
       await arrived();
       const waiting = fixture.later(b, 0);
       give(a, 0);
@@ -405,7 +405,7 @@ describe('the handoff', () => {
     });
   });
 
-  it('suspends with a lapsed lease and resumes the same counters, those that were handed over too', async () => {
+  it('keeps handed-off counters while the lease is expired, and resumes them', async () => {
     takes(0, 0, 9);
     plan(b, 0);
     await settle();

@@ -78,7 +78,7 @@ describe('Releaser', () => {
     expect(log).to.deep.equal(['sectionsReleased', 'released']);
   });
 
-  it('repeats identical values until it is answered', async () => {
+  it('retries with identical values until it gets an answer', async () => {
     answers = [new SeqError('TIMEOUT', 'no answer'), new SeqError('UNAVAILABLE', 'no leader')];
     releaser.release([sealed(1, 5), sealed(2)]);
     await clock.elapse(2000);

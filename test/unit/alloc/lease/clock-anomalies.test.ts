@@ -29,7 +29,7 @@ describe('AnomalyDetector', () => {
     expect(record()).to.deep.equal([]);
   });
 
-  it('finds it with a request too, before the timer had its turn, and then tells it once', () => {
+  it('detects a stall on a request before the timer fires, and reports it once', () => {
     clock.stall(500);
     expect(check()).to.deep.equal([{ type: 'lag', ms: 450 }]);
     expect(check()).to.deep.equal([]);

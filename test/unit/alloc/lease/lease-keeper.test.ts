@@ -63,7 +63,7 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(true);
   });
 
-  it('ends one lease after the renewal was sent, however late the reply', async () => {
+  it('expires one lease after the renewal was sent, however late the reply', async () => {
     keeper.start();
     const { sentAtMs } = attempts[0]!;
     await clock.elapse(2900);
@@ -77,7 +77,7 @@ describe('LeaseKeeper', () => {
     expect(isValid()).to.equal(false);
   });
 
-  it('matches a reply with the attempt that it answers, not with the newest', async () => {
+  it('matches a reply to its own attempt, not to the newest', async () => {
     keeper.start();
     await clock.elapse(2000);
     attempts[0]!.answer();
@@ -96,7 +96,7 @@ describe('LeaseKeeper', () => {
     expect(keeper.leftMsAt(clock.now())).to.equal(leftMs);
   });
 
-  it('is over as soon as any of the three clocks says so, with no timer having fired', async () => {
+  it('expires as soon as any of the three clocks says so, without a timer', async () => {
     const ends: Record<string, () => void> = {
       'all clocks': () => clock.stall(3000),
       'the wall clock alone': () => clock.jumpWall(3000),
@@ -270,7 +270,7 @@ describe('LeaseKeeper', () => {
       expect(attempts).to.have.length(3);
     });
 
-    it('counts no lease by a renewal that was sent before, also when it is answered after', async () => {
+    it('ignores a renewal that was sent before the clock anomaly', async () => {
       attempts[1]!.answer();
       await clock.settle();
       expect(isValid()).to.equal(false);

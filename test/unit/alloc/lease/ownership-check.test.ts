@@ -65,7 +65,7 @@ describe('OwnershipConfirmer', () => {
     expect(done).to.deep.equal(['a: 1', 'b: 2 1', 'c: 1']);
   });
 
-  it('lets a call that comes while a round is on its way wait for the next one, never for that one', async () => {
+  it('makes a call that arrives during a round wait for the next round', async () => {
     const one = claim(1);
     request('early', [one]);
     await clock.settle();

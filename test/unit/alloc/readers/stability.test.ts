@@ -15,13 +15,13 @@ const SECTION = 3 as SectionId;
 const SLOTS = [0, 1, 2, STAMP_MASK + 1];
 
 describe('StabilityTracker', () => {
-  it('never passes a record that can still appear in time, in random histories', () => {
+  it('never passes a record that can still commit in time, in random histories', () => {
     let promptCount = 0;
     for (let seed = 1; seed <= 150; seed++) promptCount += new History(seed).run();
     expect(promptCount, 'answers that were ahead of time alone').to.be.above(1_000);
   });
 
-  it('forgets the reservations of a counter at its limit, holds it, and refuses no write', () => {
+  it('drops the reservations of a counter at its limit, holds stable back, and rejects no write', () => {
     const owner = new Owner({ openPerCounterMax: 2 });
     owner.stable(0);
     expect(['a', 'b', 'c'].map((id) => owner.reserve(0, id).seq)).to.deep.equal([1n, 2n, 3n]);
@@ -58,7 +58,7 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0)).to.include({ stable: 69n, latest: 100n });
   });
 
-  it('calls a writer late as soon as any clock does, but expires its number only when all do', () => {
+  it('reports a writer late as soon as any clock says so, but expires its number only when all do', () => {
     const owner = new Owner();
     owner.reserve(0, 'a');
     owner.reserve(1, 'a');
@@ -68,7 +68,7 @@ describe('StabilityTracker', () => {
     expect(owner.msUntilStable(1)).to.be.at.least(STABLE_AFTER_MS);
   });
 
-  it('restarts its waits once after a backward step', () => {
+  it('restarts its waits once after a clock steps back', () => {
     const owner = new Owner();
     for (let step = 0; step < 10; step++) owner.pass(50);
     owner.next(0);

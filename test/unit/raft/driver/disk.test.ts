@@ -5,7 +5,7 @@ import { codeOf, DriverFixture, TICK_MS, watch } from './fixture.js';
 const ELECTION_MS = 10 * TICK_MS;
 
 describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
-  it('makes a leader hand over after an election timeout, and nothing that was acknowledged is lost', async () => {
+  it('makes the leader hand over after an election timeout, losing no acknowledged entry', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     leader.storage.hold();
@@ -103,7 +103,7 @@ describe('RaftDriver, a disk that hangs (Raft hazard 11)', () => {
     expect([leader.driver.core.role, leader.events.filter(({ type }) => type === 'diskStalled')]).to.deep.equal(['leader', []]);
   });
 
-  it('does not stop the quorum check: a leader that nobody hears steps down meanwhile', async () => {
+  it('does not block the quorum check, so an isolated leader steps down', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     fixture.isolate(leader.id);

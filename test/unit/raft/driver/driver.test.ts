@@ -16,7 +16,7 @@ describe('RaftDriver', () => {
       expect(fixture.nodes.filter(({ driver }) => driver.isReadyLeader)).to.deep.equal([leader]);
     });
 
-    it('is not ready before that', async () => {
+    it('is not ready until its vote and its no-op are on disk', async () => {
       const fixture = new DriverFixture(1);
       const { driver, storage } = fixture.node(1);
       storage.hold();
@@ -168,7 +168,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('is unknown when the leadership is lost first, and the entry may be committed by another leader', async () => {
+    it('is unknown if leadership is lost first, since another leader may commit it', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       const outcome = watch(leader.driver.propose(bytesOf('a')));
@@ -197,7 +197,7 @@ describe('RaftDriver', () => {
       await fixture.expectRecovery();
     });
 
-    it('that was only queued when the leadership was lost is a certain no', async () => {
+    it('is a definite failure if it was still queued when leadership was lost', async () => {
       const fixture = new DriverFixture(3);
       const { id, driver } = await fixture.begin();
       const outcome = watch(driver.propose(bytesOf('a')));
@@ -239,7 +239,7 @@ describe('RaftDriver', () => {
   });
 
   describe('a storage error', () => {
-    it('is fatal once; nothing is acknowledged, and nothing more is done', async () => {
+    it('is reported once as fatal, and nothing more is acknowledged', async () => {
       const fixture = new DriverFixture(3);
       const leader = await fixture.begin();
       const follower = fixture.nodes.find((node) => node !== leader)!;
@@ -303,7 +303,7 @@ describe('RaftDriver', () => {
   });
 
   describe('a late tick', () => {
-    it('lets the messages that wait go first, and makes up for nothing', async () => {
+    it('handles waiting messages first, and skips the missed ticks', async () => {
       const held: (() => void)[] = [];
       let isHolding = false;
       const fixture = new DriverFixture(3, { clockOf: (clock) => holdable(clock, (fire) => isHolding && held.push(fire) > 0) });

@@ -108,7 +108,7 @@ describe('RaftDriver, changes of members', () => {
     expect([after.value?.result, fixture.node(4).machine.commands.at(-1)]).to.deep.equal(['A', 'a']);
   });
 
-  it('are on disk with the applied index, in one write', async () => {
+  it('are persisted in the same write as the applied index', async () => {
     const fixture = new DriverFixture(1);
     const { driver, storage } = await fixture.begin();
     void driver.changeMembers(change('l2'));

@@ -30,7 +30,7 @@ describe('RaftDriver, reads', () => {
       expect([read.value, driver.core.log.appliedIndex]).to.deep.equal([2, 2]);
     });
 
-    it('makes one round for all reads of a turn', async () => {
+    it('uses one round for all reads of a turn', async () => {
       const fixture = new DriverFixture(3);
       const { driver } = await fixture.begin();
       const reads = Array.from({ length: 50 }, () => watch(driver.readIndex()));

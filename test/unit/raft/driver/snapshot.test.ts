@@ -143,7 +143,7 @@ describe('RaftDriver, compaction', () => {
     }
   });
 
-  it('never goes past what is applied on disk', async () => {
+  it('never passes the applied index on disk', async () => {
     const fixture = new DriverFixture(1, { driver: { keptEntries: 0 } });
     const leader = await fixture.begin();
     await proposeMany(fixture, leader, 20);

@@ -66,7 +66,7 @@ function hard(commitIndex: number, mustSync: boolean): AppendWork {
 }
 
 describe('Writer', () => {
-  it('has one write under way, and makes one of all that came meanwhile (group commit)', async () => {
+  it('keeps one write in flight, and batches the rest into the next (group commit)', async () => {
     const desk = new Desk();
     desk.storage.hold();
     const works = [appending([1], 1), appending([1], 2), appending([1, 1], 3)];
@@ -189,7 +189,7 @@ describe('Writer', () => {
   });
 
   describe('what was applied', () => {
-    it('rides on the next append, with its index, once', async () => {
+    it('is written once with the next append, together with its index', async () => {
       const desk = new Desk([1, 1]);
       desk.apply(1, 'a');
       desk.apply(2, 'b');
@@ -233,7 +233,7 @@ describe('Writer', () => {
   });
 
   describe('a snapshot', () => {
-    it('goes alone, between the appends before it and those after it', async () => {
+    it('is written on its own, in order with the appends around it', async () => {
       const desk = new Desk([1, 1]);
       const works = [appending([1], 3), installing(11), appending([4], 12)];
       await desk.writeTogether(...works);
@@ -331,7 +331,7 @@ describe('Writer', () => {
   });
 
   describe('a disk that fails', () => {
-    it('is told of once, and nothing is acknowledged or written after it', async () => {
+    it('is reported once, and nothing is acknowledged or written afterwards', async () => {
       const desk = new Desk();
       desk.storage.failure = new Error('no space left');
       await desk.writeTogether(appending([1], 1));

@@ -46,7 +46,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, server);
   });
 
-  it('ends at its deadline when the other side accepts the connection and never speaks', async () => {
+  it('times out if the server accepts the connection but never responds', async () => {
     const proxy = await opened({ swallowed: Infinity });
     const channel = channelTo(proxy.address);
     const { error, tookMs } = await timed(errorOf(get(channel, { timeoutMs: 100 })));

@@ -370,7 +370,7 @@ describe('PlacementService', () => {
       expect((await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 0, reason: '' }, CALL))).message).to.include('100ms to 1h');
     });
 
-    it('demand a bump after a restore', async () => {
+    it('require a bump after a restore', async () => {
       node.state.setLineage([WEST.clusterId]);
       expect((await refusal(enable())).message).to.include('--bump N');
       await enable({ bump: 500n });

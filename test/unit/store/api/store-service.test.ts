@@ -191,7 +191,7 @@ describe('StoreService', () => {
       expect([error.redirect, error.definite]).to.deep.equal([{ id: 's2', address: 's2:7100' }, true]);
     });
 
-    it('is refused without a quorum, and does not count', async () => {
+    it('is rejected without a quorum, and is not recorded', async () => {
       node.duringConfirmation = () => {
         throw NOT_LEADER;
       };
@@ -285,7 +285,7 @@ describe('StoreService', () => {
     const confirm = (...sections: (readonly [section: number, epoch: bigint])[]) =>
       channel.call(Store.confirm, { ...A, sections: sections.map(([section, epoch]) => ({ section, epoch })) }, CALL);
 
-    it("says which sections are the caller's at that epoch, as things stand after a quorum round that begins after the call", async () => {
+    it('confirms ownership by a quorum round that starts after the call', async () => {
       node.store.register(run('a2'));
       node.store.assign(A, 0, 3);
       node.duringConfirmation = () => {

@@ -13,7 +13,7 @@ describe('Handshake', () => {
     expect(judged(memberWith(UUID_OF_2))).to.equal('accepted');
   });
 
-  it('refuses a data directory that is not the known one: a wiped or replaced directory is not the old node', () => {
+  it('rejects a known node with a different data directory, such as a wiped one', () => {
     expect(judged(memberWith(OTHER_UUID))).to.equal('wrongUuid');
   });
 
@@ -44,7 +44,7 @@ describe('Handshake', () => {
     });
   }
 
-  it('refuses who runs an older program than the level of the cluster allows, and says so', () => {
+  it('rejects a peer that is too old for the cluster level, and says why', () => {
     const handshake = memberWith(UUID_OF_2, 1);
     const decision = handshake.validateHello(hello());
     expect(decision).to.deep.include({ type: 'refused', reason: 'oldProgram' });

@@ -15,7 +15,7 @@ describe('peers that come and go', function () {
     peer.transport.refresh();
   }
 
-  it('tells a removed node that dials, and it stops', async () => {
+  it('tells a removed node of its removal when it connects, and the node stops', async () => {
     const [one, two] = [fixture.peer(1, [2, 3]), fixture.peer(2, [3])];
     two.removed.add(uuidOf(1));
     one.dials(2, await two.listen());
@@ -60,7 +60,7 @@ describe('peers that come and go', function () {
     }
   });
 
-  it('cuts a stream whose data directory is no longer that of the member', async () => {
+  it('closes the stream of a member whose data directory was replaced', async () => {
     const two = fixture.peer(2);
     const stream = fixture.rawStreamTo(await two.listen());
     stream.write(helloFrame());

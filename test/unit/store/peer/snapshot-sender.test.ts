@@ -88,7 +88,7 @@ describe('snapshots between peers', function () {
   });
 
   for (let frame = 1; frame <= 2 + CHUNK_COUNT; frame += 1) {
-    it(`are taken up where they stopped when the connection breaks at frame ${frame}`, async () => {
+    it(`resume after the connection breaks at frame ${frame}`, async () => {
       const { one, two, door } = await pair();
       let chunksAgain = 0;
       two.onSnapshotFrame = (count, stream) => {
@@ -103,7 +103,7 @@ describe('snapshots between peers', function () {
       expect(one.eventsOf('snapshotSent')[0]?.attemptCount).to.equal(2);
     });
 
-    it(`begin again with a receiver that died at frame ${frame}`, async () => {
+    it(`restart after the receiver dies at frame ${frame}`, async () => {
       const { one, two, door } = await pair();
       const again = fixture.peer(2, [1, 2]);
       const address = await again.listen();
@@ -120,7 +120,7 @@ describe('snapshots between peers', function () {
       expect(two.received.length, 'a dying receiver installs it whole or not at all').to.equal(hadAll ? 1 : 0);
     });
 
-    it(`go on from where a sender that died at frame ${frame} had come`, async () => {
+    it(`resume after the sender dies at frame ${frame}`, async () => {
       const { one, two, address } = await pair();
       let isDead = false;
       let chunksAgain = 0;

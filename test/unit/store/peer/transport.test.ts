@@ -297,7 +297,7 @@ describe('peer transport', function () {
       }
     });
 
-    it('when the other side does not read: what waits is bounded, and does not count against the next connection', async () => {
+    it('bounds the send queue when the peer does not read, and resets it for the next connection', async () => {
       const two = fixture.peer(2, [1]);
       const door = fixture.opened(await FaultyProxy.open({ swallowed: 0, target: await two.listen() }));
       const one = fixture.peer(1, [2]);

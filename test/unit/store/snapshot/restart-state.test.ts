@@ -20,7 +20,7 @@ describe('forced recovery', () => {
     return store;
   }
 
-  it('lifts every section above what it had, with a new epoch and nobody to serve it', () => {
+  it('raises every section above its old ceiling, with a new epoch and no owner', () => {
     const { state } = used();
     expect(recoverState(state, recovery)).to.equal(70);
     expect(state.sections[0]).to.deep.equal({
@@ -43,7 +43,7 @@ describe('forced recovery', () => {
     expect(state.wasMember({ id: 1, nodeUuid: founder.nodeUuid })).to.equal(true);
   });
 
-  it('retires every run: it can neither raise nor come back, and a new one can', () => {
+  it('retires every incarnation, so only new ones can register and raise', () => {
     const store = used();
     recoverState(store.state, recovery);
     expect(store.state.isCurrent(A)).to.equal(false);

@@ -109,7 +109,7 @@ describe('command', () => {
     );
   });
 
-  it('halts at a command that this version does not know: skipping it would fork the state', () => {
+  it('halts at an unknown command, because skipping it would fork the state', () => {
     // Field 1000, a message: what a later version might write.
     const later = Uint8Array.from([0xc2, 0x3e, 0x02, 0x08, 0x01]);
     for (const bytes of [later, new Uint8Array()]) {

@@ -48,7 +48,7 @@ describe('state machine: hand-off', () => {
     expect(handoffIn(store)).to.include({ epoch: 1, digest: DIGEST });
   });
 
-  it('is over with the next epoch: epoch e + 2 never sees it, however it came about', () => {
+  it('expires with the next epoch, so epoch e + 2 never sees it', () => {
     const crashed = TestReplica.with(A, B);
     crashed.assign(A, 0);
     crashed.release(A, releaseOf(0, 1, 37n, 1, DIGEST));
@@ -96,7 +96,7 @@ describe('state machine: hand-off', () => {
 });
 
 describe('state machine: incarnations that ended', () => {
-  it('refuses everything of a run that was reported dead, also its own register', () => {
+  it('rejects every command of an incarnation reported dead, including register', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     expect(store.run({ type: 'reportDeath', ...A, reason: 'killed by SIGKILL', atMs: 1 })).to.deep.equal({ type: 'done' });
@@ -119,7 +119,7 @@ describe('state machine: incarnations that ended', () => {
     expect(store.state.isCurrent(LATER_A)).to.equal(true);
   });
 
-  it('takes one out with its sections waiting for the lease, and forgets one that holds nothing', () => {
+  it('keeps the sections of a removed AllocSvr until its lease ends, and forgets one without sections', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.run({ type: 'removeAlloc', allocId: A.allocId, reason: '', atMs: 1 });

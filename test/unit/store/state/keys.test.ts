@@ -76,7 +76,7 @@ describe('committed key slots', () => {
     }
   });
 
-  it('retire for good when the set joins the map of another', () => {
+  it('are retired permanently when the set joins another set map', () => {
     for (const command of [RETIRE, joinMap('other')]) {
       const store = storeAfter([ENABLE, command]);
       store.restart();
@@ -94,7 +94,7 @@ describe('committed key slots', () => {
 });
 
 describe('the committed write timeout', () => {
-  it('is only raised', () => {
+  it('can only be raised', () => {
     expectRefused(storeAfter([]), timeout(9_999), 'only be raised');
     expectRefused(storeAfter([timeout(30_000), timeout(30_000)]), timeout(20_000), 'it is 30000ms');
   });
@@ -118,7 +118,7 @@ describe('a routing table with key slots', () => {
     }
   });
 
-  it('means uids alone to a reader that skips the new fields, in deltas too', () => {
+  it('shows only uids to a reader that skips the new fields, in deltas too', () => {
     const store = storeAfter([ENABLE]);
     const withoutKeys = () => tableFromWire({ ...tableToWire(store.state.table()!), keys: undefined });
     for (const [to, first, count] of [

@@ -22,7 +22,7 @@ describe('replica', () => {
     }
   });
 
-  it('stops at an entry that a newer version wrote, and holds what it held: it neither skips it nor goes on', () => {
+  it('stops at an entry from a newer version, and leaves its state unchanged', () => {
     const { replica } = TestReplica.with(A);
     const before = { hash: replica.hash, state: dump(replica.state) };
     // Field 99 of the command, as a later version may have it.
@@ -144,7 +144,7 @@ describe('replica', () => {
       return store.replica.applyConfChange(entry, confChangeOf(...args));
     }
 
-    it('brings a learner, makes it a voter and takes it away, and never takes it back', () => {
+    it('adds a learner, promotes it, removes it, and never readmits it', () => {
       const add = { type: 'add', member: joiner, wantsVote: true, replacesId: undefined } as const;
       expect(change(add).isAccepted).to.equal(true);
       expect(store.state.member(70_000)).to.include({ name: 's4', wantsVote: true });

@@ -66,7 +66,7 @@ describe('state machine: the lease', () => {
     restarted(store);
   });
 
-  it('lowered leaves the wait, until a leader has waited it out', () => {
+  it('keeps the longer wait after the lease is lowered, until a leader has waited that long', () => {
     const store = TestReplica.with(A);
     set(store, 1_000);
     expect(store.state.cluster).to.deep.include({ lease: lease(1_000), waitMs: waitMsOf(DEFAULT_LEASE_TERMS) });
@@ -75,7 +75,7 @@ describe('state machine: the lease', () => {
     expect(store.state.cluster?.waitMs).to.equal(waitMsOf(lease(1_000)));
   });
 
-  it('keeps the wait when another leader, or one that waited for another lease, says that it is over', () => {
+  it('keeps the wait if its end is reported for another term or another lease', () => {
     const store = TestReplica.with(A);
     set(store, 1_000);
     expect(settle(store, 1, 1, 2), 'of a former term').to.include({ type: 'refused' });
@@ -169,7 +169,7 @@ describe('state machine: the set map', () => {
     store.run({ type: 'setSets', basedOn, sets, isCopy, ...MOTIVE });
   const map = (version: number, ...sets: SetMap['sets']): SetMap => ({ version, home: 'main', sets });
 
-  it('is compare-and-set in the home set, and a new version of what clients see', () => {
+  it('changes by compare-and-set in the home set, and raises the routing version', () => {
     const store = TestReplica.with(A);
     const { value } = store.state.version;
     expect(change(store, map(1, OWN))).to.deep.equal({ type: 'done' });

@@ -59,7 +59,7 @@ describe('state machine: member', () => {
 });
 
 describe('state machine: register', () => {
-  it('supersedes the former run: its raises are refused, and nobody serves its sections meanwhile', () => {
+  it('supersedes the previous incarnation, rejects its raises, and leaves its sections unserved', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     store.register(LATER_A);
@@ -99,7 +99,7 @@ describe('state machine: assign', () => {
     expect([4, 5].map((number) => show(store.section(number)))).to.deep.equal(['a1 e1 (0, 100]', 'a2 e2 (1000, 1100]']);
   });
 
-  it('is refused unless the arbiter led in the very term of the entry', () => {
+  it('is rejected unless the arbiter decided in the term of the entry', () => {
     const store = TestReplica.with(A);
     for (const term of [1, 3]) expectRefused(store, () => store.run(decision(store, 'assign', 2), term), 'UNAVAILABLE', `of term ${term}`);
     expect(store.run(decision(store, 'assign', 2), 2).type).to.equal('decided');
@@ -137,7 +137,7 @@ describe('state machine: assign', () => {
 });
 
 describe('state machine: raise', () => {
-  it('is refused unless owner, incarnation and epoch match: each item for itself', () => {
+  it('checks owner, incarnation and epoch for each item separately', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0, 2);
     store.assign(B, 1);
@@ -153,7 +153,7 @@ describe('state machine: raise', () => {
     expectNothingRaised(store, () => store.raise({ ...A, allocId: B.allocId }, raiseOf(0, 1, 900n)), 'NOT_OWNER', '');
   });
 
-  it('is harmless when repeated or late: the higher maxSeq stays, and the answer tells it', () => {
+  it('is idempotent: a repeated or late raise keeps and returns the higher maxSeq', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     for (const to of [300n, 300n, 200n]) {
@@ -224,7 +224,7 @@ describe('state machine: planMove', () => {
 });
 
 describe('state machine: release', () => {
-  it('retires the epoch and lowers maxSeq to what was really handed out', () => {
+  it('ends the epoch and lowers maxSeq to the highest number handed out', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0);
     expect(store.release(A, releaseOf(0, 1, 37n))).to.deep.equal({ type: 'released', releasedCount: 1, refusedCount: 0 });
@@ -251,7 +251,7 @@ describe('state machine: release', () => {
     expect(show(store.section(0))).to.equal('nobody e1 (37, 37]');
   });
 
-  it('takes base and maxSeq themselves as the true maximum, and nothing outside', () => {
+  it('accepts a true maximum only from base to maxSeq, inclusive', () => {
     for (const [trueMax, count] of [
       [99n, 0],
       [100n, 1],
@@ -266,7 +266,7 @@ describe('state machine: release', () => {
     }
   });
 
-  it('is refused unless owner, incarnation and epoch match, and after it was done', () => {
+  it('is rejected if repeated, or unless owner, incarnation and epoch match', () => {
     const store = TestReplica.with(A, B);
     store.assign(A, 0);
     store.assign(A, 0);

@@ -34,7 +34,7 @@ describe('a corrupt data directory', function () {
   });
 
   for (const { name, files } of KINDS) {
-    it(`with one flipped bit in ${name} is refused, or shows all that was acknowledged: 0 silent losses`, async () => {
+    it(`with one flipped bit in ${name} is rejected or loses no acknowledged write`, async () => {
       const random = new SeededRandom(7);
       const bits = fixture.filesLike(files).flatMap((file) => Array.from({ length: fixture.bytesOf(file).length * 8 }, (_, bit) => ({ file, bit })));
       expect(bits.length).to.be.greaterThan(0);

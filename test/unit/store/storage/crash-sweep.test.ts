@@ -54,7 +54,7 @@ describe('a disk that fails once', function () {
     ['before', 'ENOSPC', 'because it is full'],
     ['short', 'ENOSPC', 'because it is full after a part of a file'],
   ] as const) {
-    it(`ends the process before anything is acknowledged that is not there for good: ${what}`, async () => {
+    it(`ends the process before it acknowledges a write that is not durable: ${what}`, async () => {
       const tally = { runs: 0, acknowledged: 0, lost: 0, notEnded: 0 };
       for (let failAt = 1; failAt <= PLACES; failAt += 1) {
         const where = `${failure} ${code} at ${failAt}`;

@@ -27,7 +27,7 @@ describe('chunk', () => {
     );
   });
 
-  it('shows every single flipped bit', () => {
+  it('detects every single flipped bit', () => {
     const { bytes } = encodeChunk(entriesOf([1, 2, 2], 7), CHAIN_START);
     for (let bit = 0; bit < bytes.length * 8; bit += 1) {
       const flipped = Uint8Array.from(bytes);

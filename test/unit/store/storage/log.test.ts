@@ -16,7 +16,7 @@ describe('log of chunks', () => {
     expect(loaded.lastHash).to.deep.equal(log.lastHash);
   });
 
-  it('is damaged when a chunk is missing at the beginning or in the middle', () => {
+  it('reports corruption if the first or a middle chunk is missing', () => {
     const { chunks } = written([entriesOf([1, 1]), entriesOf([1], 3), entriesOf([2, 2], 4)]);
     for (const missing of [1, 3]) {
       const left = new Map(chunks);

@@ -115,7 +115,7 @@ describe('the start of a log on disk', function () {
       expect((await fixture.opened()).storage.lastIndex).to.equal(8);
     });
 
-    it('does not compact away what is not committed on disk: it waits until it is', async () => {
+    it('delays compaction until the commit index is on disk', async () => {
       await fixture.filled();
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, compactTo: 7 });
@@ -151,7 +151,7 @@ describe('the start of a log on disk', function () {
       [8, 'a log that ends at the same entry'],
       [20, 'a log that becomes longer'],
     ] as const) {
-      it(`in one batch, and a crash at any point leaves the old or the new whole: ${what}`, async () => {
+      it(`atomically, wherever a crash occurs: ${what}`, async () => {
         await fixture.filled();
         const old = contentOf(await fixture.opened());
         await fixture.close();

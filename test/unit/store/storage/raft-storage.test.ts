@@ -75,7 +75,7 @@ describe('DiskStorage', function () {
   });
 
   describe('never guesses', () => {
-    it('when CURRENT, which names the live files, is gone: not an empty database', async () => {
+    it('when the CURRENT file is missing, which must not look like an empty database', async () => {
       await fixture.filled();
       await rm(folder.in('data', 'db', 'CURRENT'));
       await expectError(openAt(path), CorruptionError, 'cannot be opened');
@@ -115,7 +115,7 @@ describe('DiskStorage', function () {
       await expectError(openAt(path), CorruptionError, 'the log lost its end: it reaches 8, the marker says 9');
     });
 
-    it('when a vote was lost, or another one is in its place', async () => {
+    it('when the stored vote is missing or changed', async () => {
       await fixture.filled();
       const current = await hardRecord();
       for (const [term, votedFor, says] of [
@@ -147,7 +147,7 @@ describe('DiskStorage', function () {
       });
     }
 
-    it('when the last chunk has one flipped bit and the marker lags behind it: it was acknowledged, so it is not cut off', async () => {
+    it('when the last chunk is corrupt and the marker lags behind it, since it may have been acknowledged', async () => {
       await fixture.filled();
       const marker = await readFile(folder.in('data', 'marker'));
       const { storage } = await fixture.opened();
@@ -233,7 +233,7 @@ describe('DiskStorage', function () {
       expect(contentOf(await fixture.opened()).log.at(-1), 'after the first marker, before the batch').to.equal('8@1 8@1');
     });
 
-    it('one failed write: it rejects, and nothing is written after it', async () => {
+    it('one failed write by rejecting it and all later writes', async () => {
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([1]) });
       await fixture.close();
@@ -288,7 +288,7 @@ describe('DiskStorage', function () {
   });
 
   describe('is on disk for good', () => {
-    it('whatever it writes, the first identity too: no write of the database goes unsynced', async () => {
+    it('because every write is synced, including the first', async () => {
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {
         await fixture.filled();
@@ -300,7 +300,7 @@ describe('DiskStorage', function () {
       expect([writes[0], writes.length]).to.deep.equal(['batch identity,start,applied,hard synced', 6]);
     });
 
-    it('a vote before it is spoken: the batch, then the marker, both synced', async () => {
+    it('before a vote is sent: first the batch, then the marker, both synced', async () => {
       const { storage } = await fixture.opened();
       const { steps, restore } = await spyOnDisk(folder.in('spare'));
       try {

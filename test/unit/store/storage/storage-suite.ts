@@ -165,7 +165,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect(await refusal(storage, entriesOf([1], 0))).to.be.instanceOf(Error);
       });
 
-      it('refuses a write with a hole inside', async () => {
+      it('rejects a write with a gap', async () => {
         expect(await refusal(storage, [...entriesOf([1], 1), ...entriesOf([1], 3)])).to.be.instanceOf(Error);
         await reopen();
         expect(storage.lastIndex).to.equal(0);
@@ -231,7 +231,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         expect(opened.state.has('a')).to.equal(true);
       });
 
-      it('rides with entries and hard state in one write', async () => {
+      it('is written atomically with entries and hard state', async () => {
         await append(storage, [1]);
         await storage.write({
           ...NOTHING,
