@@ -13,9 +13,23 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('frames-under-way-unbounded', {
     rule: 'hostile callers: a stream has a bounded number of frames under way',
     file: 'alloc/api/exchange-stream.ts',
-    from: 'if (this.#pending.size >= FRAMES_PENDING_MAX) this.#stream.pause();',
-    to: '',
+    from: 'if (++this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();',
+    to: '++this.#heldCount;',
     test: ['alloc/api/exchange-stream.test.ts', 'is not read while the most frames that may are under way'],
+  }),
+  mutant('waiting-frames-unbounded', {
+    rule: 'hostile callers: frames with waiting operations take bounded memory',
+    file: 'alloc/api/pending-operations.ts',
+    from: 'Math.max(waiting.length, ROOM_PER_FRAME_MIN)',
+    to: 'waiting.length',
+    test: ['alloc/api/exchange-stream.test.ts', 'count as several if they are alone in their frame'],
+  }),
+  mutant('empty-reply-to-an-old-client', {
+    rule: 'only a caller that asks for empty replies gets them',
+    file: 'alloc/api/exchange-stream.ts',
+    from: 'from === 0 && this.#acknowledges',
+    to: 'from === 0',
+    test: ['alloc/api/exchange-stream.test.ts', 'get an empty reply at once'],
   }),
   mutant('who-does-not-read-is-read', {
     rule: 'hostile callers: who does not read is not read, so that its replies take bounded memory',
@@ -27,8 +41,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('frame-served-on-by-an-old-lease', {
     rule: 'rule 19: a frame that goes on in a later turn asks for the lease again',
     file: 'alloc/api/exchange-stream.ts',
-    from: 'this.#serve(state, clock.now(), stoppedAt);',
-    to: 'this.#serve(state, now, stoppedAt);',
+    from: 'this.#serve(frame, state, clock.now(), stoppedAt);',
+    to: 'this.#serve(frame, state, now, stoppedAt);',
     test: ['alloc/api/exchange-stream.test.ts', 'is asked for again when a frame goes on in a later turn'],
   }),
   mutant('frame-id-twice', {
@@ -641,8 +655,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('cancelled-operations-count-as-pending', {
     rule: 'the waiting operations of a cancelled stream no longer count as pending',
     file: 'alloc/api/exchange-stream.ts',
-    from: 'frames.removePending(waiting.length)',
-    to: 'this.#isClosed || frames.removePending(waiting.length)',
+    from: 'frames.removePending(roomOf(waiting))',
+    to: 'this.#isClosed || frames.removePending(roomOf(waiting))',
     test: ['alloc/api/exchange-stream.test.ts', 'take nothing for a caller who went away'],
   }),
   mutant('closed-stream-is-retained', {

@@ -13,9 +13,12 @@ import { type AllocNode, refusalOf } from '../node.js';
 import type { Confirmed, WaitContext } from '../types.js';
 import { type FrameServer, routingUpdateFor } from './frame.js';
 import type { Quota } from './limits.js';
-import { PendingOperations, tooManyPending, type WaitingOp } from './pending-operations.js';
+import { PendingOperations, roomOf, tooManyPending, type WaitingOp } from './pending-operations.js';
 
-/** Reading from a stream pauses while this many of its frames are not fully answered. */
+/**
+ * Reading from a stream pauses while this many of its frames wait for a table or a confirmation. Operations that wait
+ * for a raise or a moving section never pause it, because the frames behind them may be for other sections.
+ */
 export const FRAMES_PENDING_MAX = 64;
 
 /**
@@ -68,9 +71,8 @@ interface ExchangeStreamOptions {
   readonly onClosed: (exchange: ExchangeStream) => void;
 }
 
-/** A frame that is being served. */
-interface FrameState {
-  readonly frame: OpsFrame;
+/** A frame that is being served. It omits the frame's bytes, so that a waiting operation does not retain them. */
+interface FrameState extends Pick<OpsFrame, 'id' | 'opCount' | 'routingVersion'> {
   readonly context: WaitContext;
   readonly startMs: number;
   /** Set only for a STRICT frame. */
@@ -93,6 +95,10 @@ export class ExchangeStream {
   #sentVersion: Version = NO_VERSION;
   /** Spans of the frames that belong to a sampled trace, by frame id. */
   readonly #spans = new Map<number, Span>();
+  /** Frames that wait for a table or a confirmation. */
+  #heldCount = 0;
+  /** The caller has asked for an empty reply whenever a whole frame must wait. */
+  #acknowledges = false;
   #isClosed = false;
   #isEnding = false;
   /** The write buffer is full. */
@@ -170,7 +176,9 @@ export class ExchangeStream {
     if (frame.keys !== undefined) stats.keyOpCount += frame.opCount;
     const timeoutMs = frame.timeoutMs === 0 ? OPS_TIMEOUT_DEFAULT_MS : Math.min(frame.timeoutMs, OPS_TIMEOUT_MAX_MS);
     const context: WaitContext = { deadlineMs: now.monoMs + timeoutMs, isCancelled: () => this.#isClosed };
-    const state: FrameState = { frame, context, startMs: now.monoMs, confirmed: undefined, partCount: 0 };
+    const { id, opCount, routingVersion } = frame;
+    if (frame.acknowledge === true) this.#acknowledges = true;
+    const state: FrameState = { id, opCount, routingVersion, context, startMs: now.monoMs, confirmed: undefined, partCount: 0 };
     const overQuota = quota?.refusal(frame.opCount, now.monoMs);
     if (overQuota !== undefined) {
       stats.overQuotaCount += frame.opCount;
@@ -178,21 +186,22 @@ export class ExchangeStream {
     }
     const isBehind = isNewer(frame.heardVersion, node.routing.table?.version ?? NO_VERSION);
     const tableWait = isBehind ? waitForTable(frame.heardVersion, context) : undefined;
-    if (tableWait === undefined && !frame.strict && !isStrict) return this.#serve(state, now, 0);
+    if (tableWait === undefined && !frame.strict && !isStrict) return this.#serve(frame, state, now, 0);
     if (!this.#options.frames.tryAddPending(frame.opCount)) return this.#refuseAndCoolDown(state, tooManyPending());
     this.#beginPart(state);
-    void this.#serveLater(state, tableWait).catch((error: unknown) => this.refuse(error));
+    if (++this.#heldCount >= FRAMES_PENDING_MAX) this.#stream.pause();
+    void this.#serveLater(frame, state, tableWait).catch((error: unknown) => this.refuse(error));
   }
 
   /** Answers what it can. Defers operations that must wait or that exceed the budget of this turn. */
-  #serve(state: FrameState, now: Instant, from: number): void {
-    const { frame, confirmed } = state;
+  #serve(frame: OpsFrame, state: FrameState, now: Instant, from: number): void {
+    const { confirmed } = state;
     const { frames, clock, workQueue, quota, node } = this.#options;
     const takenBefore = quota === undefined ? 0 : node.handedOutCount;
     const waiting = frames.serve(frame, { now, confirmed, from });
     if (quota !== undefined) quota.chargeNumbers(node.handedOutCount - takenBefore + countOf(waiting));
     const { stoppedAt } = frames;
-    this.#sendReply(state);
+    if (frames.reply.answerCount > 0 || (from === 0 && this.#acknowledges)) this.#sendReply(state);
     if (waiting.length > 0) this.#wait(state, waiting);
     if (stoppedAt === frame.opCount) return;
     this.#beginPart(state);
@@ -201,9 +210,8 @@ export class ExchangeStream {
     workQueue.enqueue(() => {
       this.#isYielding = false;
       if (this.#isClosed) return;
-      this.#serve(state, clock.now(), stoppedAt);
+      this.#serve(frame, state, clock.now(), stoppedAt);
       this.#endPart(state);
-      // The frame may still have waiting operations, which must not block later frames.
       this.#resume();
     });
   }
@@ -213,40 +221,41 @@ export class ExchangeStream {
     this.#refuseAll(state, error);
     if (this.#cancelCooldown !== undefined) return;
     this.#stream.pause();
-    const cooldownMs = COOLDOWN_MS * (1 + Math.floor(state.frame.opCount / OPS_PER_COOLDOWN));
+    const cooldownMs = COOLDOWN_MS * (1 + Math.floor(state.opCount / OPS_PER_COOLDOWN));
     const { clock, cooldownQueue, caller } = this.#options;
     const endCooldown = (): void => {
       this.#cancelCooldown = undefined;
-      if (!this.#isClosed) this.#resume();
+      this.#resume();
     };
     this.#cancelCooldown = clock.after(cooldownMs, () => cooldownQueue.enqueue(endCooldown, caller));
   }
 
   #refuseAll(state: FrameState, error: SeqError): void {
-    this.#options.frames.refuse(state.frame, error);
+    this.#options.frames.refuse(state, error);
     this.#sendReply(state);
   }
 
   /** Serves a frame after a newer table has arrived or ownership has been confirmed. */
-  async #serveLater(state: FrameState, tableWait: Promise<void> | undefined): Promise<void> {
+  async #serveLater(frame: OpsFrame, state: FrameState, tableWait: Promise<void> | undefined): Promise<void> {
     const { frames, clock, workQueue, isStrict } = this.#options;
-    const { frame, context } = state;
     let confirmed: Confirmed | SeqError | undefined;
     try {
       await tableWait;
-      if (frame.strict || isStrict) confirmed = await this.#confirm(frame, context);
+      if (frame.strict || isStrict) confirmed = await this.#confirm(frame, state.context);
       // Many frames wake up together, so each continues in its own turn.
       await workQueue.yield();
     } finally {
       frames.removePending(frame.opCount);
     }
     if (this.#isClosed) return;
+    this.#heldCount -= 1;
     if (confirmed instanceof SeqError) this.#refuseAll(state, confirmed);
     else {
       state.confirmed = confirmed;
-      this.#serve(state, clock.now(), 0);
+      this.#serve(frame, state, clock.now(), 0);
     }
     this.#endPart(state);
+    this.#resume();
   }
 
   async #confirm(frame: OpsFrame, context: WaitContext): Promise<Confirmed | SeqError> {
@@ -277,7 +286,7 @@ export class ExchangeStream {
     });
     void pending
       .run()
-      .finally(() => frames.removePending(waiting.length))
+      .finally(() => frames.removePending(roomOf(waiting)))
       .then(
         () => this.#endPart(state),
         (error: unknown) => this.refuse(error),
@@ -286,26 +295,24 @@ export class ExchangeStream {
 
   #beginPart(state: FrameState): void {
     state.partCount += 1;
-    this.#pending.set(state.frame.id, state);
-    if (this.#pending.size >= FRAMES_PENDING_MAX) this.#stream.pause();
+    this.#pending.set(state.id, state);
   }
 
   #endPart(state: FrameState): void {
     state.partCount -= 1;
     if (this.#isClosed || state.partCount > 0) return;
-    this.#pending.delete(state.frame.id);
-    this.#endSpan(state.frame.id);
-    if (this.#isEnding && this.#pending.size === 0) return this.#end();
-    this.#resume();
+    this.#pending.delete(state.id);
+    this.#endSpan(state.id);
+    if (this.#isEnding && this.#pending.size === 0) this.#end();
   }
 
-  /** Sends the answers built so far, if any, with a routing update if the caller's table is stale. */
+  /** Sends the answers built so far, with a routing update if the caller's table is stale. */
   #sendReply(state: FrameState): void {
     const { node, frames, stats, clock } = this.#options;
-    if (this.#isClosed || frames.reply.answerCount === 0) return;
+    if (this.#isClosed) return;
     stats.answeredCount += frames.reply.answerCount;
-    stats.replies.add(clock.nowMs() - state.startMs);
-    const { id, opCount, routingVersion } = state.frame;
+    if (frames.reply.answerCount > 0) stats.replies.add(clock.nowMs() - state.startMs);
+    const { id, opCount, routingVersion } = state;
     const route = routingUpdateFor(node.routing, isNewer(this.#sentVersion, routingVersion) ? this.#sentVersion : routingVersion);
     if (route !== undefined && node.table !== undefined) this.#sentVersion = node.table.version;
     if (this.#stream.write(frames.reply.encode({ id, opCount, route }))) return;
@@ -319,7 +326,8 @@ export class ExchangeStream {
   }
 
   #resume(): void {
-    if (!this.#isFull && !this.#isYielding && this.#cancelCooldown === undefined && this.#pending.size < FRAMES_PENDING_MAX) this.#stream.resume();
+    if (this.#isClosed) return;
+    if (!this.#isFull && !this.#isYielding && this.#cancelCooldown === undefined && this.#heldCount < FRAMES_PENDING_MAX) this.#stream.resume();
   }
 
   #onEnd(): void {

@@ -17,7 +17,7 @@ import { STAMP_MASK, STAMP_STRIDE } from '../readers/stability.js';
 import type { RoutingState } from '../routing-state.js';
 import type { Confirmed, CounterLocation, Operation, Reserved, Settled, Stability } from '../types.js';
 import { FREE_COUNT_MAX } from './limits.js';
-import { PENDING_OPS_MAX, type Outcome, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
+import { PENDING_OPS_MAX, type Outcome, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
 
 const TWO_32 = 2 ** 32;
 /** Stands for a missing floor. It is below every counter. */
@@ -90,7 +90,7 @@ export class FrameServer {
     else this.#locateKeys(frame.keys, from);
     this.#prefetch(from, frame.opCount);
     const waiting = this.#serveOperations(frame, { now, confirmed, from });
-    this.#pendingCount += waiting.length;
+    this.#pendingCount += roomOf(waiting);
     return waiting;
   }
 
@@ -128,7 +128,7 @@ export class FrameServer {
   }
 
   /** Fails all operations from index `from` with one error. */
-  refuse(frame: OpsFrame, error: SeqError, from = 0): readonly WaitingOp[] {
+  refuse(frame: Pick<OpsFrame, 'opCount'>, error: SeqError, from = 0): readonly WaitingOp[] {
     this.reply.begin();
     this.stoppedAt = frame.opCount;
     for (let index = from; index < frame.opCount; index++) this.reply.addError(index, error, this.#node.table?.version);

@@ -8,6 +8,8 @@ import type { Allocation, AllocationRequest, Confirmed, Current, Operation, Rese
 
 /** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
 export const PENDING_OPS_MAX = 100_000;
+/** A frame's waiting operations count as at least this many, because the frame itself takes memory too. */
+export const ROOM_PER_FRAME_MIN = 10;
 /** Slow-path operations of one frame per turn, about a millisecond of work. Other callers are served in between. */
 export const SLOW_OPS_PER_TURN = 64;
 /** Uids of one NextMany call per turn, at most a millisecond of work. */
@@ -225,6 +227,11 @@ export async function nextManyInTurns<Part>({ workQueue, uidCount, requestsOf, p
   return parts;
 }
 
+/** Returns how much of PENDING_OPS_MAX the waiting operations of one frame take. */
+export function roomOf(waiting: readonly WaitingOp[]): number {
+  return waiting.length === 0 ? 0 : Math.max(waiting.length, ROOM_PER_FRAME_MIN);
+}
+
 export function tooManyPending(): SeqError {
-  return new SeqError('RESOURCE_EXHAUSTED', `${PENDING_OPS_MAX} stream operations are already waiting`, { retryAfterMs: FULL_RETRY_AFTER_MS });
+  return new SeqError('RESOURCE_EXHAUSTED', 'too many stream operations are already waiting', { retryAfterMs: FULL_RETRY_AFTER_MS });
 }

@@ -86,6 +86,8 @@ interface FrameHeader {
   /** 0 means OPS_TIMEOUT_DEFAULT_MS. */
   readonly timeoutMs: number;
   readonly opCount: number;
+  /** Asks for an empty reply whenever a whole frame must wait. Set it in the first frame of a stream only. */
+  readonly acknowledge?: boolean;
 }
 
 /** A reply as a client receives it. Every column has `opCount` values. */
@@ -192,6 +194,8 @@ const OP_ERROR = { places: nested(1), error: nested(2) };
 const VERSION = { generation: varint(1), value: varint(2) };
 
 const NO_BYTES = new Uint8Array();
+/** OpsFrame.acknowledge, set to true. WireWriter cannot write its tag, which has two bytes. */
+const ACKNOWLEDGE_FIELD = Uint8Array.of(0x80, 0x01, 0x01);
 const EMPTY_REPLY = wire.OpsReply.decode(NO_BYTES);
 const NO_VALUES = new ColumnBuffer({ width: 8, lengthMax: 0 }).column(0);
 
@@ -206,6 +210,7 @@ export function encodeOpsFrame(frame: OutgoingFrame, scratch?: Buffer): Buffer {
   const valueBytes = 8 + (frame.counts === undefined ? 0 : 4) + (kinds === undefined ? 0 : 4) + (reservationIds === undefined ? 0 : 4);
   const textBytes = (keys?.sizeBytes ?? 0) + (reservationIds?.sizeBytes ?? 0);
   const writer = new WireWriter(headBytes + opCount * valueBytes + floorCount * 12 + textBytes, scratch);
+  if (frame.acknowledge === true) writer.append(ACKNOWLEDGE_FIELD);
   if (reservationIds !== undefined) writeTexts(writer, FRAME.reservationIds, reservationIds, opCount);
   writeColumn(writer, FRAME.kinds, kinds, opCount);
   if (keys !== undefined) writeTexts(writer, FRAME.keys, keys, opCount);
@@ -260,7 +265,7 @@ export function encodeOpsReply(reply: OutgoingReply, scratch?: Buffer): Buffer {
 export function decodeOpsReply(bytes: Buffer): OpsReply {
   const reply = decodeReplyFast(bytes) ?? decodeReplySlow(bytes);
   const { opCount, places, epochs, details } = reply;
-  if (opCount < 1 || opCount > OPS_PER_FRAME_MAX) throw protocolError(`a reply has 1 to ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
+  if (opCount > OPS_PER_FRAME_MAX) throw protocolError(`a reply has at most ${OPS_PER_FRAME_MAX} answers, got ${opCount}`);
   if ((places ?? reply.seqs).length !== opCount || (epochs ?? reply.seqs).length !== opCount)
     throw protocolError(`a reply with ${opCount} answers, ${places?.length ?? 0} places and ${epochs?.length ?? 0} epochs`);
   if (details !== undefined) checkDetails(details, opCount);
@@ -298,10 +303,11 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
     counts,
     floors: sparse(floors, floorPlaces),
     traceparent: '',
+    acknowledge: false,
   };
 }
 
-/** Decodes any valid layout. Frames with a trace context are rare, so they take this path too. */
+/** Decodes any valid layout. Frames with a trace context or `acknowledge` are rare, so they take this path too. */
 function decodeFrameSlow(bytes: Buffer): OpsFrame {
   const frame = decodeOrThrow(() => wire.OpsFrame.decode(bytes));
   const { id, routingVersion, heardVersion, strict, timeoutMs, uids, counts, floors, floorPlaces, traceparent } = frame;
@@ -320,6 +326,7 @@ function decodeFrameSlow(bytes: Buffer): OpsFrame {
     counts: smallColumn(counts),
     floors: sparse(floors.length === 0 ? undefined : bigColumn(floors), smallColumn(floorPlaces)),
     traceparent,
+    acknowledge: frame.acknowledge === true,
   };
 }
 

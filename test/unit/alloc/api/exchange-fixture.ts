@@ -28,12 +28,14 @@ export interface FrameOptions {
   readonly id?: number;
   readonly strict?: boolean;
   readonly timeoutMs?: number;
+  readonly acknowledge?: boolean;
   readonly routingVersion?: Version;
   readonly heardVersion?: Version;
 }
 
 /** A frame's bytes. */
-export function frameOf(ops: readonly Op[], { id = 1, strict = false, timeoutMs = 0, routingVersion, heardVersion }: FrameOptions = {}): Buffer {
+export function frameOf(ops: readonly Op[], options: FrameOptions = {}): Buffer {
+  const { id = 1, strict = false, timeoutMs = 0, acknowledge = false, routingVersion, heardVersion } = options;
   const lengthMax = Math.max(1, ops.length);
   const uids = new ColumnBuffer({ width: 8, lengthMax });
   const counts = ops.some(({ count = 1 }) => count !== 1) ? new ColumnBuffer({ width: 4, lengthMax }) : undefined;
@@ -46,7 +48,7 @@ export function frameOf(ops: readonly Op[], { id = 1, strict = false, timeoutMs 
     floors.places.put(floors.length++, place);
   }
   const versions = { routingVersion: routingVersion ?? NO_VERSION, heardVersion: heardVersion ?? NO_VERSION };
-  return encodeOpsFrame({ id, ...versions, strict, timeoutMs, opCount: ops.length, uids, counts, floors });
+  return encodeOpsFrame({ id, ...versions, strict, timeoutMs, acknowledge, opCount: ops.length, uids, counts, floors });
 }
 
 function putBig(room: ColumnBuffer, place: number, value: bigint): void {

@@ -1,7 +1,7 @@
 import { expect } from 'chai';
 import { FRAMES_PENDING_MAX, COOLDOWN_MS } from '../../../../src/alloc/api/exchange-stream.js';
 import { DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from '../../../../src/alloc/api/limits.js';
-import { PENDING_OPS_MAX, SLOW_OPS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
+import { PENDING_OPS_MAX, ROOM_PER_FRAME_MIN, SLOW_OPS_PER_TURN } from '../../../../src/alloc/api/pending-operations.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId } from '../../../../src/model/ids.js';
 import { COUNTED_HEADER } from '../../../../src/rpc/auth/authenticator.js';
@@ -311,6 +311,30 @@ describe('ExchangeStream', () => {
       expect(fixture.service.exchangeStats.streamCount).to.equal(0);
     });
 
+    it('never delay later frames for other sections', async () => {
+      fixture.store.held.add('raise');
+      for (let id = 2; id < 4 * FRAMES_PENDING_MAX; id++) send([{ uid: 5n, count: 200 }], { id });
+      await fixture.clock.settle();
+      send([{ uid: 1_005n }]);
+      expect(only()).to.deep.equal({ id: 1, 0: 1n });
+    });
+
+    it('get an empty reply at once if they fill their frame, from the first frame that asks for it', async () => {
+      fixture.store.held.add('raise');
+      send([{ uid: 5n, count: 200 }], { id: 1 });
+      send([{ uid: 5n, count: 200 }], { id: 2, acknowledge: true });
+      send(repeat({ uid: 5n, count: 200 }, 2 * SLOW_OPS_PER_TURN), { id: 3 });
+      send([{ uid: 5n, count: 200 }, { uid: 1_005n }], { id: 4 });
+      await fixture.clock.settle();
+      expect(answers()).to.deep.equal([{ id: 2 }, { id: 3 }, { id: 4, 1: 1n }]);
+    });
+
+    it('count as several if they are alone in their frame', () => {
+      fixture.store.held.add('raise');
+      send([{ uid: 5n, count: 200 }]);
+      expect(fixture.service.underWay['pendingOps']).to.equal(ROOM_PER_FRAME_MIN);
+    });
+
     it('are bounded over all streams: the rest is told to come back', async () => {
       fixture.store.held.add('raise');
       const frameCount = Math.ceil(PENDING_OPS_MAX / FULL);
@@ -455,12 +479,11 @@ describe('ExchangeStream', () => {
     const late = { uid: 5n, count: 200 };
 
     it('is not read while the most frames that may are under way, and read on when one is over', async () => {
-      fixture.store.held.add('raise');
-      for (let id = 0; id < FRAMES_PENDING_MAX + 3; id++) send([late], { id });
+      fixture.store.held.add('confirm');
+      for (let id = 0; id < FRAMES_PENDING_MAX + 3; id++) send([{ uid: 5n }], { id, strict: true });
       expect([stream.isPaused, stream.heldCount]).to.deep.equal([true, 3]);
-      await fixture.clock.elapse(999);
-      fixture.store.deliver('raise');
-      fixture.store.held.clear();
+      await fixture.clock.settle();
+      fixture.store.heal();
       await fixture.clock.settle();
       expect([stream.isPaused, stream.heldCount]).to.deep.equal([false, 0]);
       expect(stream.replies.map(({ id }) => id).sort((one, other) => one - other)).to.deep.equal(

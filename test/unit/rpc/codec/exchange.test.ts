@@ -59,7 +59,13 @@ describe('Exchange codec', () => {
   it('never takes what stands in a piece of a column for the next field', () => {
     // Epochs of one byte, 2a, which is also how the numbers begin.
     const bytes = Buffer.from('08ffffffff0f12040000000022012a08ffffffff00000000', 'hex');
-    expect(() => decodeOpsReply(bytes)).to.throw(SeqError, '1 to');
+    expect(() => decodeOpsReply(bytes)).to.throw(SeqError);
+  });
+
+  it('writes `acknowledge` like the generated code, and reads an empty reply', () => {
+    const bytes = encodeOpsFrame({ ...randomFrame(new SeededRandom(4)).byHand, acknowledge: true });
+    expect([wire.OpsFrame.decode(bytes).acknowledge, decodeOpsFrame(bytes).acknowledge]).to.deep.equal([true, true]);
+    expect(decodeOpsReply(Buffer.from('0807', 'hex'))).to.include({ id: 7, opCount: 0 });
   });
 
   it('reads fields in any order, in pieces, and with unknown ones between', () => {
@@ -100,7 +106,7 @@ describe('Exchange codec', () => {
     const truncated = encodeOpsFrame(randomFrame(new SeededRandom(4)).byHand).subarray(0, -1);
     for (const bytes of [truncated, Buffer.from([0x32, 0xff]), Buffer.from([0x0f])])
       expect(exchangeCall.requestDeserialize(bytes)).to.be.instanceOf(SeqError).with.property('code', 'PROTOCOL');
-    expect(exchangeCall.responseDeserialize(Buffer.alloc(0)))
+    expect(exchangeCall.responseDeserialize(Buffer.from([0x0f])))
       .to.be.instanceOf(SeqError)
       .with.property('code', 'PROTOCOL');
   });
@@ -321,6 +327,7 @@ function shownPlainFrame(frame: wire.OpsFrame) {
     strict,
     timeoutMs,
     traceparent,
+    acknowledge: frame.acknowledge === true,
     uids,
     texts: [frame.keys.toString('hex'), frame.keyEnds, frame.reservationIds.toString('hex'), frame.reservationIdEnds],
     kinds: frame.kinds,

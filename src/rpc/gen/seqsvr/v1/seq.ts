@@ -522,11 +522,17 @@ export interface OpsFrame {
    * Empty: no operation has an id.
    */
   reservationIdEnds: number[];
+  /**
+   * If true, the server sends a reply without results when all operations of a frame must wait. A caller that limits
+   * its unanswered frames can then send the next one. It applies to this frame and all later ones of the stream.
+   * Servers before release 0.3.0 ignore it.
+   */
+  acknowledge?: boolean | undefined;
 }
 
 /**
  * Results for the operations of one frame. The first reply carries all results that are available immediately, and
- * later replies carry the rest. Each operation gets exactly one result.
+ * later replies carry the rest. Each operation gets exactly one result. See OpsFrame.acknowledge for empty replies.
  */
 export interface OpsReply {
   /** The id of the frame. */
@@ -2840,6 +2846,7 @@ function createBaseOpsFrame(): OpsFrame {
     kinds: [],
     reservationIds: Buffer.alloc(0),
     reservationIdEnds: [],
+    acknowledge: undefined,
   };
 }
 
@@ -2923,6 +2930,9 @@ export const OpsFrame: MessageFns<OpsFrame> = {
         writer.fixed32(v);
       }
       writer.join();
+    }
+    if (message.acknowledge !== undefined) {
+      writer.uint32(128).bool(message.acknowledge);
     }
     return writer;
   },
@@ -3129,6 +3139,14 @@ export const OpsFrame: MessageFns<OpsFrame> = {
             }
 
             break;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.acknowledge = reader.bool();
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
