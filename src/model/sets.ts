@@ -12,6 +12,13 @@ export interface SetEntry {
   readonly seeds: readonly string[];
   /** 32 hex digits. */
   readonly clusterId: string;
+  /**
+   * Whether the id is enforced: only this cluster or one restored from it may serve the range. An entry from before
+   * cluster level 3 is not confirmed, because its set may have been restored under another id without a lineage.
+   */
+  readonly isConfirmed?: boolean;
+  /** The clusters that served the range before this one, newest first. */
+  readonly formerClusterIds?: readonly string[];
 }
 
 /**
@@ -28,7 +35,9 @@ export interface SetMap {
 
 export const NO_SETS: SetMap = { version: 0, home: '', sets: [] };
 const SETS_MAX = 1_000;
-const SEEDS_MAX = 16;
+export const SEEDS_MAX = 16;
+/** Maximum predecessor clusters remembered. A client that missed more restores treats the cluster as foreign. */
+export const LINEAGE_MAX = 16;
 
 /** Returns the map with its sets sorted by uid. Throws INVALID_ARGUMENT if the map is invalid. */
 export function parseSetMap({ version, home, sets }: SetMap): SetMap {
@@ -82,13 +91,17 @@ export function keySetOf({ home, sets }: SetMap): SetEntry | undefined {
   return sets.find(({ name }) => name === home);
 }
 
-function checkEntry({ name, firstUid, lastUid, seeds, clusterId }: SetEntry): void {
+function checkEntry({ name, firstUid, lastUid, seeds, clusterId, formerClusterIds = [] }: SetEntry): void {
   parseName(name, 'set name');
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid)
     throw invalid(`set ${name} needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
   if (seeds.length < 1 || seeds.length > SEEDS_MAX) throw invalid(`set ${name} needs 1 to ${SEEDS_MAX} seeds, got ${seeds.length}`);
   for (const seed of seeds) if (!isDialable(seed)) throw invalid(`a seed of set ${name} must be host:port, got ${show(seed)}`);
-  if (!/^[0-9a-f]{32}$/.test(clusterId)) throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(clusterId)}`);
+  if (formerClusterIds.length > LINEAGE_MAX)
+    throw invalid(`set ${name} has at most ${LINEAGE_MAX} former cluster ids, got ${formerClusterIds.length}`);
+  for (const id of [clusterId, ...formerClusterIds]) {
+    if (!/^[0-9a-f]{32}$/.test(id)) throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(id)}`);
+  }
 }
 
 function invalid(message: string): SeqError {

@@ -3,6 +3,7 @@ import { systemRandom } from '../../src/base/random.js';
 import type { AllocId, Incarnation } from '../../src/model/ids.js';
 import { type LeaseTerms, waitMsOf } from '../../src/model/lease.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
+import { setMapToWire } from '../../src/rpc/codec/model.js';
 import { PlacementServiceService } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import { StoreClient } from '../../src/store/client/client.js';
 import type { TestCluster } from '../jepsen/cluster.js';
@@ -72,7 +73,7 @@ async function tellOfFarSet(cluster: TestCluster, { firstUid, lastUid }: Operati
     const { sets: known } = await pool.to(endpoint).call(PlacementServiceService.getSets, {}, { timeoutMs: CALL_LIMIT_MS });
     const basedOn = known?.version ?? 0n;
     const own = { name: 'own', firstUid: BigInt(firstUid), lastUid: BigInt(lastUid), seeds: [endpoint], clusterId: cluster.clusterId };
-    const request = { basedOn, sets: { version: basedOn + 1n, home: 'own', sets: [own, FAR] }, isCopy: false, reason: 'a test' };
+    const request = { basedOn, sets: setMapToWire({ version: Number(basedOn) + 1, home: 'own', sets: [own, FAR] }), isCopy: false, reason: 'a test' };
     await pool.to(endpoint).call(PlacementServiceService.setSets, request, { timeoutMs: CALL_LIMIT_MS });
   } finally {
     pool.close();

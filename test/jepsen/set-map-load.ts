@@ -1,6 +1,7 @@
 import { systemClock } from '../../src/base/clock.js';
 import { SeqError } from '../../src/base/errors.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
+import { setMapToWire } from '../../src/rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../src/rpc/gen/seqsvr/v1/placement.js';
 import type { Call } from '../linearizability/model.js';
 import { DEFAULT_LIMITS, search, type Verdict } from '../linearizability/search.js';
@@ -92,7 +93,7 @@ export class SetMapLoad {
     const far = { name: 'far', firstUid: FAR_UID, lastUid: FAR_UID + 1n, seeds: [`127.0.0.1:${port}`], clusterId: FAR_CLUSTER };
     const request = {
       basedOn: BigInt(basedOn),
-      sets: { version: BigInt(basedOn + 1), home: 'own', sets: [own, far] },
+      sets: setMapToWire({ version: basedOn + 1, home: 'own', sets: [own, far] }),
       isCopy: false,
       reason: 'load',
     };

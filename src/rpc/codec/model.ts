@@ -130,13 +130,23 @@ export function policyFromWire(wire: log.Policy | undefined): Policy {
 }
 
 export function setMapToWire({ version, home, sets }: SetMap): common.SetMap {
-  return { version: BigInt(version), home, sets: sets.map((set) => ({ ...set, seeds: [...set.seeds] })) };
+  const entries = sets.map(({ seeds, isConfirmed = false, formerClusterIds = [], ...set }) => ({
+    ...set,
+    seeds: [...seeds],
+    isConfirmed,
+    formerClusterIds: [...formerClusterIds],
+  }));
+  return { version: BigInt(version), home, sets: entries };
 }
 
 /** Throws INVALID_ARGUMENT unless the map is valid and its version is at least 1. */
 export function setMapFromWire(wire: common.SetMap | undefined): SetMap {
   if (wire === undefined) throw protocolError('a set map is missing');
-  const sets = wire.sets.map(({ name, firstUid, lastUid, seeds, clusterId }) => ({ name, firstUid, lastUid, seeds, clusterId }));
+  const sets = wire.sets.map(({ isConfirmed, formerClusterIds, ...set }) => ({
+    ...set,
+    ...optional('isConfirmed', isConfirmed || undefined),
+    ...optional('formerClusterIds', formerClusterIds.length === 0 ? undefined : formerClusterIds),
+  }));
   return parseSetMap({ version: numberFromWire(wire.version, 'set map version'), home: wire.home, sets });
 }
 

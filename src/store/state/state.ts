@@ -6,7 +6,7 @@ import { type KeySlots, totalSectionCountOf } from '../../model/keys.js';
 import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
 import { type RoutingTable, type SectionRange, type StoreEndpoint, unownedCountOf } from '../../model/routing.js';
-import type { SetMap } from '../../model/sets.js';
+import { LINEAGE_MAX, type SetMap } from '../../model/sets.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
 import type { Caller, Member } from './command.js';
@@ -22,9 +22,6 @@ export const AUDIT_MAX = 500;
 
 /** Maximum former members remembered. An older one that connects gets no reply instead of a notice of its removal. */
 const REMOVED_MAX = 1_000;
-
-/** Maximum predecessor clusters remembered. A client that missed more restores treats this cluster as foreign. */
-const LINEAGE_MAX = 16;
 
 /** The key of the cluster level's record, which does not exist at cluster level 0. */
 export const LEVEL_KEY = 'level';

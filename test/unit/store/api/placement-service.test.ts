@@ -17,8 +17,9 @@ import { A, B, StubNode, StubPlacement } from './placement-fixture.js';
 
 const CALL = { timeoutMs: 5_000 };
 const ELECTION_MAX_MS = 1_000;
-const HOME = { name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['s1:1'], clusterId: CLUSTER_ID };
-const WEST = { name: 'west', firstUid: 700n, lastUid: 799n, seeds: ['w1:1'], clusterId: 'd'.repeat(32) };
+const UNCONFIRMED = { isConfirmed: false, formerClusterIds: [] };
+const HOME = { ...UNCONFIRMED, name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['s1:1'], clusterId: CLUSTER_ID };
+const WEST = { ...UNCONFIRMED, name: 'west', firstUid: 700n, lastUid: 799n, seeds: ['w1:1'], clusterId: 'd'.repeat(32) };
 
 describe('PlacementService', () => {
   let node: StubNode;

@@ -194,6 +194,10 @@ export interface SetEntry {
   seeds: string[];
   /** The id of the cluster that serves the set, 32 hex digits. */
   clusterId: string;
+  /** If set, accept only this cluster, or one whose table lists it in former_cluster_ids. From cluster level 3. */
+  isConfirmed: boolean;
+  /** The clusters that served the range before this one, newest first. From cluster level 3. */
+  formerClusterIds: string[];
 }
 
 /**
@@ -1222,7 +1226,7 @@ export const SetMap: MessageFns<SetMap> = {
 };
 
 function createBaseSetEntry(): SetEntry {
-  return { name: "", firstUid: 0n, lastUid: 0n, seeds: [], clusterId: "" };
+  return { name: "", firstUid: 0n, lastUid: 0n, seeds: [], clusterId: "", isConfirmed: false, formerClusterIds: [] };
 }
 
 export const SetEntry: MessageFns<SetEntry> = {
@@ -1247,6 +1251,12 @@ export const SetEntry: MessageFns<SetEntry> = {
     }
     if (message.clusterId !== "") {
       writer.uint32(42).string(message.clusterId);
+    }
+    if (message.isConfirmed !== false) {
+      writer.uint32(48).bool(message.isConfirmed);
+    }
+    for (const v of message.formerClusterIds) {
+      writer.uint32(58).string(v!);
     }
     return writer;
   },
@@ -1302,6 +1312,22 @@ export const SetEntry: MessageFns<SetEntry> = {
             }
 
             message.clusterId = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isConfirmed = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.formerClusterIds.push(reader.string());
             continue;
           }
         }
