@@ -1,7 +1,7 @@
 import { type Clock, sleep } from '../base/clock.js';
 import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
-import { systemRandom } from '../base/random.js';
+import { type Random, systemRandom } from '../base/random.js';
 import { isDialable } from '../model/address.js';
 import type { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
@@ -29,14 +29,22 @@ export class StoreFinder {
   readonly #endpoints: readonly string[];
   readonly #pool: ChannelPool;
   readonly #clock: Clock;
+  readonly #random: Random;
   readonly #endMs: number;
   readonly #timeoutMs: number;
 
   /** `timeoutMs` starts now and covers all calls made through this finder. */
-  constructor(options: { readonly endpoints: readonly string[]; readonly pool: ChannelPool; readonly clock: Clock; readonly timeoutMs: number }) {
+  constructor(options: {
+    readonly endpoints: readonly string[];
+    readonly pool: ChannelPool;
+    readonly clock: Clock;
+    readonly random?: Random;
+    readonly timeoutMs: number;
+  }) {
     this.#endpoints = options.endpoints;
     this.#pool = options.pool;
     this.#clock = options.clock;
+    this.#random = options.random ?? systemRandom;
     this.#timeoutMs = options.timeoutMs;
     this.#endMs = options.clock.nowMs() + options.timeoutMs;
   }
@@ -48,7 +56,13 @@ export class StoreFinder {
 
   /** Returns a finder for another set, which is another cluster. It gets the remaining time, at most `limitMs`. */
   elsewhere(endpoints: readonly string[], limitMs: number): StoreFinder {
-    return new StoreFinder({ endpoints, pool: this.#pool.branch(), clock: this.#clock, timeoutMs: Math.min(limitMs, this.leftMs) });
+    return new StoreFinder({
+      endpoints,
+      pool: this.#pool.branch(),
+      clock: this.#clock,
+      random: this.#random,
+      timeoutMs: Math.min(limitMs, this.leftMs),
+    });
   }
 
   pause(delayMs: number): Promise<void> {
@@ -97,7 +111,7 @@ export class StoreFinder {
    */
   callLeader<Response>(send: Send<Response>): Promise<Response> {
     const limits = { call: { timeoutMs: this.leftMs }, attemptTimeoutMs: CALL_LIMIT_MS, triesPerRound: HOPS_MAX };
-    const budget = new CallBudget({ what: 'the command', clock: this.#clock, random: systemRandom, ...limits });
+    const budget = new CallBudget({ what: 'the command', clock: this.#clock, random: this.#random, ...limits });
     let redirect: string | undefined;
     const search: LeaderSearch = {
       target: () => redirect,
