@@ -30,11 +30,13 @@ export class AllocHost implements SavedCounters {
   isUpgraded = false;
   isDraining = false;
   lacksReservations = false;
+  /** Imitates release 0.2.0, which accepts calls for any cluster until it has registered. */
+  acceptsAnyClusterAtStart = false;
   /** Change it only while the process is down. */
   port = 1;
   #knownStores: Awaited<ReturnType<KnownStoresFile['read']>>;
   #saved: { readonly counters: readonly SealedCounters[]; readonly clusterId: string } | undefined;
-  readonly #options: {
+  #options: {
     readonly zone: string;
     /** Which cluster it means. Undefined: the first that answers. */
     readonly clusterId?: string | undefined;
@@ -70,6 +72,15 @@ export class AllocHost implements SavedCounters {
   /** Undefined while it is down or has not registered. */
   get node(): AllocNode | undefined {
     return this.isUp ? this.server?.node : undefined;
+  }
+
+  get ignoresTarget(): boolean {
+    return this.acceptsAnyClusterAtStart && this.server === undefined;
+  }
+
+  /** Edits the config file, which the next start reads. The data directory stays. */
+  configure(changes: { readonly clusterId: string; readonly stores: readonly string[] }): void {
+    this.#options = { ...this.#options, ...changes };
   }
 
   start(): void {

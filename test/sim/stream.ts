@@ -339,7 +339,7 @@ function accept(parts: {
   const stream: ServerStream & { ends?: Ends } = new ServerStream(
     request === undefined ? undefined : definition.requestDeserialize(encode(method.requestSerialize(request), ends.dialect, method.path)),
     `${ends.process.name}:0`,
-    parts.metadata,
+    server.read(parts.metadata),
   );
   stream.ends = server.ends;
   const broken = (): void => {

@@ -19,6 +19,8 @@ export interface Dialect {
   readonly isUpgraded: boolean;
   /** It answers like release 0.1.0: it lacks the methods for readers, and ignores their columns in a frame. */
   readonly lacksReservations?: boolean;
+  /** It does not read the headers that name the target of a call. */
+  readonly ignoresTarget?: boolean;
   /** Sees each response that the process sends on a Watch stream. */
   onWatchResponse?(response: WatchCountersResponse): void;
 }
@@ -72,6 +74,11 @@ export class SimServer implements RpcServer {
 
   methodAt(path: string): { readonly definition: MethodDefinition<unknown, unknown>; readonly handle: unknown } | undefined {
     return this.ends.dialect.lacksReservations === true && RESERVATION_METHODS.test(path) ? undefined : this.#methods.get(path);
+  }
+
+  /** The headers of a call as this server reads them. */
+  read(metadata: Metadata): Metadata {
+    return this.ends.dialect.ignoresTarget === true ? new Metadata() : metadata;
   }
 
   /** `onCut` is called if this server ends before the returned function was. */
@@ -205,7 +212,7 @@ export class SimChannel implements Channel {
       if (leftMs <= 0) return close();
       const call = {
         request: definition.requestDeserialize(bytes),
-        metadata,
+        metadata: server.read(metadata),
         getDeadline: () => new Date(serving.clock.wallMs() + leftMs),
         get cancelled() {
           return caller.isOver();
