@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { npmCommand } from './npm.mjs';
 
@@ -56,8 +56,8 @@ async function compile() {
   const compiling = () => run(process.execPath, [compiler, '-p', '.'], 'the sources do not compile');
   await (existsSync(main) ? compiling() : withProgress('compiling (once)', compiling));
   await import('./assets.mjs');
-  const { bundleCommands, bundleProgram } = await import('./bundle.mjs');
-  await Promise.all([bundleProgram({ dist, folder: dirname(bundledMain) }), bundleCommands(dist)]);
+  const { bundleProgram } = await import('./bundle.mjs');
+  await bundleProgram(dist);
   chmodSync(main, 0o755);
   writeFileSync(builtStamp, sources);
 }

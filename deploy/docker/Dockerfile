@@ -9,18 +9,16 @@ RUN npm ci --include=dev --no-audit --no-fund
 COPY tsconfig.json LICENSE ./
 COPY src src
 COPY bin bin
-COPY scripts/assets.mjs scripts/bundle.mjs scripts/code-cache.mjs scripts/
+COPY scripts/assets.mjs scripts/bundle.mjs scripts/
 COPY docs/runbooks docs/runbooks
 RUN node node_modules/typescript/bin/tsc -p . && node scripts/assets.mjs && chmod 755 dist/src/cli/main.js bin/seqsvr bin/seqctl && find dist -name '*.map' -delete
-RUN node -e "import('./scripts/bundle.mjs').then((bundler) => bundler.bundleCommands('dist'))"
+RUN node -e "import('./scripts/bundle.mjs').then((bundler) => bundler.bundleProgram('dist'))"
 RUN npm prune --omit=dev --no-audit --no-fund
 # Collect the files for the runtime image. The empty data folder is separate because it gets another owner.
 RUN mkdir -p /opt/seqsvr/dist /image/usr/local/bin /image/etc/seqsvr /data \
   && cp -r package.json LICENSE bin node_modules /opt/seqsvr/ \
-  && cp -r dist/src dist/commands /opt/seqsvr/dist/ \
+  && cp -r dist/src dist/bundle /opt/seqsvr/dist/ \
   && ln -s /opt/seqsvr/bin/seqsvr /opt/seqsvr/bin/seqctl /image/usr/local/bin/
-# A code cache is valid only at the path where it was written.
-RUN node scripts/code-cache.mjs /opt/seqsvr
 COPY deploy/docker/healthcheck.mjs deploy/hand-over.mjs /opt/seqsvr/deploy/
 
 FROM ${NODE_IMAGE}

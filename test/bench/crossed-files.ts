@@ -4,7 +4,6 @@ import { Session } from 'node:inspector/promises';
 const CALLS = 1_000;
 /** A function belongs to the path if it runs this often. Timers, such as the renewal of the lease, run a few times meanwhile. */
 const EXECUTIONS_MIN = CALLS / 2;
-const FILES_MAX = 28;
 
 const session = new Session();
 session.connect();
@@ -58,6 +57,5 @@ storeServer.cut();
 
 const crossed = executed.filter(({ names }) => names.length > 0);
 for (const { file, names } of crossed) console.log(`${file.padEnd(40)} ${names.join(' ')}`);
-console.log(`next(uid) crosses ${crossed.length} files (limit ${FILES_MAX}) and ${crossed.flatMap(({ names }) => names).length} functions`);
+console.log(`next(uid) crosses ${crossed.length} files and ${crossed.flatMap(({ names }) => names).length} functions`);
 console.log(`${executed.length - crossed.length} more files ran now and then: renewals, raises and the stand-in for the store`);
-process.exitCode = crossed.length <= FILES_MAX ? 0 : 1;

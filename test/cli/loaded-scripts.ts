@@ -16,7 +16,7 @@ export async function runListingScripts(program: string, line: string, env: Node
     const [out, talk] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
     const { result } = JSON.parse(readFileSync(join(folder, readdirSync(folder)[0]!), 'utf8')) as { result: { url: string }[] };
     const scripts = result.map(({ url }) => url).filter((url) => url.startsWith('file:'));
-    return { code: child.exitCode, out, talk, scripts, isBundled: scripts.some((url) => /\/dist\/commands\/\w+\.cjs$/.test(url)) };
+    return { code: child.exitCode, out, talk, scripts, isBundled: scripts.some((url) => url.endsWith('/dist/bundle/main.js')) };
   } finally {
     rmSync(folder, { recursive: true });
   }

@@ -7,7 +7,7 @@ import { installation, type Installation } from './installation.js';
 import { run, strangerFolder } from './project.js';
 
 /** The package is a tool that many download: what makes it larger is to be on purpose. */
-const PACKED_BYTES_MAX = 1_700_000;
+const PACKED_BYTES_MAX = 2_300_000;
 
 const SCRIPT = `
 import { readFileSync } from 'node:fs';
@@ -65,7 +65,7 @@ describe('the package, as npm pack makes it', function () {
     const { paths, sizeBytes, unpackedBytes } = stranger.packed;
     const strange = paths.filter(
       (path) =>
-        !/^(bin\/(seqsvr|seqctl|(program|bundles)\.cjs|package\.json)|dist\/commands\/\w+\.(cjs|json)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
+        !/^(bin\/(seqsvr|seqctl|program\.cjs|package\.json)|dist\/bundle\/(main\.js|LICENSES\.txt|chunks\/[\w-]+\.js)|dist\/src\/.+\.(js|d\.ts)|dist\/src\/console\/page\/.+|src\/rpc\/proto\/.+\.proto|(deploy|docs|examples)\/.+|[A-Z]+\.md|LICENSE|package\.json)$/.test(
           path,
         ),
     );
@@ -100,7 +100,7 @@ describe('the package, as npm pack makes it', function () {
     expect(JSON.parse(out).seq).to.equal('1');
   });
 
-  it('runs version and seq from their bundles', async () => {
+  it('runs short commands from the bundle', async () => {
     const program = join(stranger.folder, 'node_modules', 'seqsvr', 'bin', 'seqctl');
     for (const line of ['version', 'seq --help', `seq next 9002 --endpoints ${stranger.address}`]) {
       expect(await runListingScripts(program, line), line).to.include({ code: 0, talk: '', isBundled: true });

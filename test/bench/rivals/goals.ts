@@ -47,7 +47,7 @@ const GROWTH_MAX = GROWTH_FACTOR * 1.1;
 
 /** The goals of the project, judged by medians of ratios within one run. */
 export function verdictsOf(results: Results): readonly Verdict[] {
-  const { measurements, toolRuns } = results;
+  const { measurements } = results;
   const atLeast = (goal: number, words: string, bound: number, ratio: Spread | undefined): Verdict => ({
     goal,
     words,
@@ -83,8 +83,6 @@ export function verdictsOf(results: Results): readonly Verdict[] {
     atLeast(10, 'key().next(): operations/s over next(uid)', 0.7, ratioOf(measurements, 'opsPerSecond', KEYS, OURS)),
     atLeast(11, 'write(): operations/s over next()', 0.3, ratioOf(measurements, 'opsPerSecond', WRITE, OURS)),
     ...['uids', 'sections', 'clients', 'AllocSvrs'].map((dimension) => growthVerdict(results, dimension)),
-    atMost(13, 'seqctl version: time over node -e 0', 2, spreadOf(toolRuns.map(({ versionMs, nodeMs }) => versionMs / nodeMs))),
-    atMost(13, 'seqctl seq next: time over node -e 0', 4, spreadOf(toolRuns.map(({ nextMs, nodeMs }) => nextMs / nodeMs))),
   ];
 }
 

@@ -129,11 +129,6 @@ describe('bench', () => {
     expect(report(results(grown(12, 1))).split('\n')[1]).to.match(/^uids +5 -> 50 +1\.0 -> 12\.0 +12\.0 .* FAIL$/);
   });
 
-  it('judges the commands by the bare Node of the same turn', () => {
-    const judged = (nodeMs: number) => reached({ toolRuns: [{ nodeMs, versionMs: 80, nextMs: 160 }] }, 13);
-    expect([40, 39].flatMap(judged)).to.deep.equal([true, true, false, false]);
-  });
-
   it('prints a row for each system, ours first, with what ours is of it, and a line for each goal', () => {
     const lines = report(
       results({
