@@ -12,7 +12,7 @@ import { asIs, protocolError } from './protobuf.js';
 const CRC_TAG = (15 << 3) | 5;
 const CRC_BYTES = 4;
 /** The size of the checksum including its tag. */
-export const CHECKSUM_FIELD_BYTES = 1 + CRC_BYTES;
+const CHECKSUM_FIELD_BYTES = 1 + CRC_BYTES;
 
 /** Maximum members in one list of a ConfState; far more than a Raft group can use. */
 const MEMBERS_MAX = 1_000;
@@ -23,8 +23,6 @@ export interface FrameCodec<Frame> {
   encode(frame: Frame): Buffer;
   /** Verifies and decodes a frame. Throws PROTOCOL if it is corrupt. The caller must still validate its content. */
   verifyAndDecode(bytes: Buffer): Frame;
-  /** Decodes a frame whose checksum was already verified. */
-  decode(bytes: Buffer): Frame;
 }
 
 export const deliverRequest = frameCodec<DeliverRequest>(DeliverRequest);
@@ -52,14 +50,6 @@ interface Generated<Frame> {
 
 function frameCodec<Frame>(generated: Generated<Frame & { crc32: number }>): FrameCodec<Omit<Frame, 'crc32'>>;
 function frameCodec(generated: Generated<object>): FrameCodec<object> {
-  const decode = (bytes: Buffer): object => {
-    try {
-      return generated.decode(bytes);
-    } catch (cause) {
-      // The checksum matches, so the sender is faulty or is not a seqsvr node.
-      throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes that is no message`, { cause });
-    }
-  };
   return {
     encode(frame) {
       // The placeholder reserves space for the checksum. Protobuf would omit a 0.
@@ -70,20 +60,24 @@ function frameCodec(generated: Generated<object>): FrameCodec<object> {
     },
     verifyAndDecode(bytes) {
       verifyChecksum(bytes);
-      return decode(bytes);
+      try {
+        return generated.decode(bytes);
+      } catch (cause) {
+        // The checksum matches, so the sender is faulty or is not a seqsvr node.
+        throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes that is no message`, { cause });
+      }
     },
-    decode,
   };
 }
 
 /** Writes the tag and the checksum of all preceding bytes into the end of a frame. */
-export function writeChecksum(bytes: Buffer): void {
+function writeChecksum(bytes: Buffer): void {
   bytes[bytes.length - CHECKSUM_FIELD_BYTES] = CRC_TAG;
   bytes.writeUInt32LE(checksumOf(bytes), bytes.length - CRC_BYTES);
 }
 
 /** Throws PROTOCOL unless the frame ends with a correct checksum. */
-export function verifyChecksum(bytes: Buffer): void {
+function verifyChecksum(bytes: Buffer): void {
   const hasChecksum = bytes.length >= CHECKSUM_FIELD_BYTES && bytes[bytes.length - CHECKSUM_FIELD_BYTES] === CRC_TAG;
   if (!hasChecksum) throw new SeqError('PROTOCOL', `a frame of ${bytes.length} bytes without a checksum`);
   const stated = bytes.readUInt32LE(bytes.length - CRC_BYTES);

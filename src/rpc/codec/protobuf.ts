@@ -36,11 +36,6 @@ export class WireWriter {
     return this.#at;
   }
 
-  /** Reserves bytes for the caller to fill in later. */
-  skip(bytes: number): void {
-    this.#at -= bytes;
-  }
-
   number(tag: number, value: number): void {
     if (value === 0) return;
     this.#varint(value);
@@ -143,19 +138,6 @@ export class WireCursor {
   /** Invalidates the cursor unless the nested message that ends at `end` was read completely. */
   mustEndAt(end: number): void {
     if (this.#at !== end) this.#isValid = false;
-  }
-
-  /**
-   * Reads a bytes field, or returns `undefined` if the next field has another tag. The result is a copy, so that it
-   * does not retain a large receive buffer.
-   */
-  bytes(tag: number): Buffer | undefined {
-    const end = this.enter(tag);
-    if (Number.isNaN(end)) return undefined;
-    const data = Buffer.allocUnsafe(end - this.#at);
-    this.#bytes.copy(data, 0, this.#at, end);
-    this.#at = end;
-    return data;
   }
 
   #varint(): number {

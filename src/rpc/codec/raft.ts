@@ -1,55 +1,19 @@
 import { unreachable } from '../../base/assert.js';
-import type { Append, Body, Envelope, Message, MessageOf, Vote } from '../../raft/message.js';
+import type { Append, Body, Message, Vote } from '../../raft/message.js';
 import type { Entry, EntryType, Index, Proposal, Term } from '../../raft/types.js';
 import * as wire from '../gen/seqsvr/v1/raft.js';
-import { numberFromWire, LOG_POSITION_MAX, logPositionFromWire } from './model.js';
-import { verifyChecksum, deliverRequest, CHECKSUM_FIELD_BYTES, writeChecksum } from './peer.js';
-import { nested, protocolError, varint, WireCursor, WireWriter } from './protobuf.js';
+import { numberFromWire, logPositionFromWire } from './model.js';
+import { deliverRequest } from './peer.js';
+import { protocolError } from './protobuf.js';
 
 /** Any Raft message except a snapshot, which has its own stream (peer.ts). */
 export type FramedMessage = Exclude<Message, { type: 'snapshot' }>;
 type FramedBody = Exclude<Body, { type: 'snapshot' }>;
 type WireBody = NonNullable<wire.RaftMessage['body']>;
 
-/**
- * The messages of a Raft group in its steady state. A hand-written fast path produces the same bytes as the generated
- * code (tests compare them) at a sixth of the cost. Other messages and layouts use the generated code.
- */
-type SteadyMessage = MessageOf<'append' | 'appendReply' | 'heartbeat' | 'heartbeatReply'>;
-
-/** A frame of the Deliver stream. `steady` messages are already validated; `messages` still need raftFromWire(). */
-export type DeliverFrame = NonNullable<wire.DeliverRequest['frame']> | { readonly $case: 'steady'; readonly value: readonly FramedMessage[] };
-
-/** Maximum overhead of a message, and of an entry in its own EntryRun, excluding entry data. */
-const MESSAGE_BYTES_MAX = 96;
-const ENTRY_BYTES_MAX = 32;
-
-/** The tags of DeliverRequest, RaftMessages, RaftMessage, Append and EntryRun. */
-const FRAME_MESSAGES = nested(2);
-const MESSAGES_MESSAGE = nested(1);
-const BODY = { append: nested(8), appendReply: nested(9), heartbeat: nested(10), heartbeatReply: nested(11) } as const;
-const APPEND_RANGE = nested(4);
-const RANGE_DATA = nested(3);
-
 /** Encodes messages as one frame with a checksum. */
 export function encodeDeliverFrame(messages: readonly FramedMessage[]): Buffer {
-  if (!messages.every(isSteady)) return deliverRequest.encode({ frame: { $case: 'messages', value: { messages: messages.map(raftToWire) } } });
-  // Write backwards, so that each length is known when it is needed.
-  const writer = new WireWriter(messages.reduce((sum, message) => sum + sizeBoundOf(message), MESSAGE_BYTES_MAX));
-  writer.skip(CHECKSUM_FIELD_BYTES);
-  const end = writer.at;
-  for (let index = messages.length - 1; index >= 0; index--) writeMessage(writer, messages[index] as SteadyMessage);
-  writer.length(FRAME_MESSAGES, end);
-  const bytes = writer.written();
-  writeChecksum(bytes);
-  return bytes;
-}
-
-/** Throws PROTOCOL if the frame is corrupt. Returns `undefined` for a frame type that this release does not know. */
-export function decodeDeliverFrame(bytes: Buffer): DeliverFrame | undefined {
-  verifyChecksum(bytes);
-  const messages = decodeFast(bytes);
-  return messages === undefined ? deliverRequest.decode(bytes).frame : { $case: 'steady', value: messages };
+  return deliverRequest.encode({ frame: { $case: 'messages', value: { messages: messages.map(raftToWire) } } });
 }
 
 export function raftToWire(message: FramedMessage): wire.RaftMessage {
@@ -181,14 +145,10 @@ function appendFromWire(value: wire.Append, term: Term): Append {
   return { type: 'append', previousIndex, previousTerm, commitIndex, entries };
 }
 
-function checkLogPosition(what: string, index: Index, entryTerm: Term, term: Term): void {
-  if (!isLogPosition(index, entryTerm, term))
-    throw protocolError(`${what} index ${index} with ${what} term ${entryTerm} in a message of term ${term}`);
-}
-
 /** Only index 0 has term 0, and no entry has a term above that of its message. */
-function isLogPosition(index: Index, entryTerm: Term, term: Term): boolean {
-  return (index === 0) === (entryTerm === 0) && entryTerm <= term;
+function checkLogPosition(what: string, index: Index, entryTerm: Term, term: Term): void {
+  if ((index === 0) !== (entryTerm === 0) || entryTerm > term)
+    throw protocolError(`${what} index ${index} with ${what} term ${entryTerm} in a message of term ${term}`);
 }
 
 function rangesOf(entries: readonly Entry[]): wire.EntryRun[] {
@@ -224,148 +184,4 @@ function typeFromWire(type: wire.EntryType): EntryType {
 /** Avoids creating a view for data that is already a Buffer. The view would dominate the cost of a small entry. */
 function asBuffer(data: Uint8Array): Buffer {
   return Buffer.isBuffer(data) ? data : Buffer.from(data.buffer, data.byteOffset, data.byteLength);
-}
-
-function isSteady(message: Message): message is SteadyMessage {
-  return Object.hasOwn(BODY, message.type);
-}
-
-function sizeBoundOf(message: SteadyMessage): number {
-  if (message.type !== 'append') return MESSAGE_BYTES_MAX;
-  let bytes = MESSAGE_BYTES_MAX;
-  for (const { data } of message.entries) bytes += ENTRY_BYTES_MAX + data.length;
-  return bytes;
-}
-
-function writeMessage(writer: WireWriter, message: SteadyMessage): void {
-  const end = writer.at;
-  writeBody(writer, message);
-  writer.length(BODY[message.type], end);
-  writer.number(varint(3), message.term);
-  writer.number(varint(2), message.to);
-  writer.number(varint(1), message.from);
-  writer.length(MESSAGES_MESSAGE, end);
-}
-
-function writeBody(writer: WireWriter, message: SteadyMessage): void {
-  switch (message.type) {
-    case 'append':
-      writeRanges(writer, message.entries);
-      writer.number(varint(3), message.commitIndex);
-      writer.number(varint(2), message.previousTerm);
-      writer.number(varint(1), message.previousIndex);
-      return;
-    case 'appendReply':
-      writer.number(varint(4), message.hintTerm);
-      writer.number(varint(3), message.hintIndex);
-      writer.number(varint(2), message.rejected ? 1 : 0);
-      writer.number(varint(1), message.index);
-      return;
-    case 'heartbeat':
-      writer.number(varint(2), message.readRound);
-      writer.number(varint(1), message.commitIndex);
-      return;
-    case 'heartbeatReply':
-      writer.number(varint(1), message.readRound);
-  }
-}
-
-/** Writes consecutive entries with the same term and type as one EntryRun. */
-function writeRanges(writer: WireWriter, entries: readonly Entry[]): void {
-  let end = writer.at;
-  for (let index = entries.length - 1; index >= 0; index--) {
-    const { term, type, data } = entries[index] as Entry;
-    writer.bytes(RANGE_DATA, data);
-    const before = entries[index - 1];
-    if (before?.term === term && before.type === type) continue;
-    writer.number(varint(2), type === 'normal' ? 0 : 1);
-    writer.number(varint(1), term);
-    writer.length(APPEND_RANGE, end);
-    end = writer.at;
-  }
-}
-
-/** Returns `undefined` unless the frame holds only valid steady-state messages in the layout that this file writes. */
-function decodeFast(bytes: Buffer): readonly FramedMessage[] | undefined {
-  const cursor = new WireCursor(bytes, bytes.length - CHECKSUM_FIELD_BYTES);
-  if (cursor.enter(FRAME_MESSAGES) !== cursor.end) return undefined;
-  const messages: FramedMessage[] = [];
-  do {
-    const message = readMessage(cursor);
-    if (message === undefined) return undefined;
-    messages.push(message);
-  } while (cursor.at < cursor.end);
-  return messages;
-}
-
-function readMessage(cursor: WireCursor): FramedMessage | undefined {
-  const end = cursor.enter(MESSAGES_MESSAGE);
-  const from = cursor.number(varint(1));
-  const to = cursor.number(varint(2));
-  const term = cursor.number(varint(3));
-  if (!isNodeId(from) || !isNodeId(to) || term === 0 || !(term <= LOG_POSITION_MAX)) return undefined;
-  const message = readBody(cursor, { from, to, term, end });
-  return cursor.at === end && cursor.isValid ? message : undefined;
-}
-
-/** The body is the last field, so it must end where its message ends. */
-function readBody(cursor: WireCursor, { from, to, term, end }: Envelope & { readonly end: number }): FramedMessage | undefined {
-  const tag = cursor.peek();
-  if (cursor.enter(tag) !== end) return undefined;
-  switch (tag) {
-    case BODY.append: {
-      const append = readAppend(cursor, term, end);
-      return append && { from, to, term, ...append };
-    }
-    case BODY.appendReply: {
-      const index = cursor.number(varint(1));
-      const rejected = cursor.number(varint(2));
-      const hintIndex = cursor.number(varint(3));
-      return rejected > 1
-        ? undefined
-        : { from, to, term, type: 'appendReply', index, rejected: rejected === 1, hintIndex, hintTerm: cursor.number(varint(4)) };
-    }
-    case BODY.heartbeat: {
-      const commitIndex = cursor.number(varint(1));
-      return { from, to, term, type: 'heartbeat', commitIndex, readRound: cursor.number(varint(2)) };
-    }
-    case BODY.heartbeatReply:
-      return { from, to, term, type: 'heartbeatReply', readRound: cursor.number(varint(1)) };
-    default:
-      return undefined;
-  }
-}
-
-function readAppend(cursor: WireCursor, term: Term, end: number): Append | undefined {
-  const previousIndex = cursor.number(varint(1));
-  const previousTerm = cursor.number(varint(2));
-  const commitIndex = cursor.number(varint(3));
-  if (!(previousIndex <= LOG_POSITION_MAX) || !isLogPosition(previousIndex, previousTerm, term)) return undefined;
-  const entries: Entry[] = [];
-  let lastTerm = previousTerm;
-  while (cursor.at < end) {
-    const rangeTerm = readRange(cursor, entries, previousIndex);
-    // The negated form also rejects NaN.
-    if (!(rangeTerm >= Math.max(1, lastTerm) && rangeTerm <= term)) return undefined;
-    lastTerm = rangeTerm;
-  }
-  return { type: 'append', previousIndex, previousTerm, commitIndex, entries };
-}
-
-/** Appends the entries of one EntryRun. Returns their term, or NaN if it is invalid. */
-function readRange(cursor: WireCursor, entries: Entry[], previousIndex: Index): number {
-  const end = cursor.enter(APPEND_RANGE);
-  const term = cursor.number(varint(1));
-  const type = cursor.number(varint(2));
-  if (!cursor.isValid || type > 1 || cursor.at >= end) return Number.NaN;
-  while (cursor.at < end) {
-    const data = cursor.bytes(RANGE_DATA);
-    if (data === undefined) return Number.NaN;
-    entries.push({ index: previousIndex + entries.length + 1, term, type: type === 0 ? 'normal' : 'confChange', data });
-  }
-  return cursor.at === end ? term : Number.NaN;
-}
-
-function isNodeId(id: number): boolean {
-  return id > 0 && id <= 0xffff_ffff;
 }

@@ -4,10 +4,11 @@ import type { Observer } from '../../base/observer.js';
 import type { Message } from '../../raft/message.js';
 import type { NodeId } from '../../raft/types.js';
 import { callerVersionFromWire, numberFromWire } from '../../rpc/codec/model.js';
-import { deliverResponse, offerFromWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
-import { type DeliverFrame, type FramedMessage, decodeDeliverFrame, raftFromWire } from '../../rpc/codec/raft.js';
+import { deliverRequest, deliverResponse, offerFromWire, snapshotRequest, snapshotResponse } from '../../rpc/codec/peer.js';
+import { type FramedMessage, raftFromWire } from '../../rpc/codec/raft.js';
 import {
   type Checkpoint as WireCheckpoint,
+  type DeliverRequest,
   type Hello,
   Lane,
   type LevelNote,
@@ -64,7 +65,7 @@ export interface MessageHandlerOptions {
   readonly observe: Observer<StoreEvent>;
 }
 
-type DeliverBody = Exclude<DeliverFrame, { $case: 'hello' }>;
+type DeliverBody = Exclude<NonNullable<DeliverRequest['frame']>, { $case: 'hello' }>;
 type SnapshotBody = Exclude<NonNullable<SnapshotRequest['frame']>, { $case: 'hello' }>;
 
 /** Validates messages from accepted peers and passes them to Raft and the other listeners. */
@@ -77,7 +78,7 @@ export class MessageHandler {
 
   get deliver(): InboundMethod<DeliverBody> {
     return {
-      open: (bytes) => decodeDeliverFrame(checkSize(bytes)),
+      open: (bytes) => deliverRequest.verifyAndDecode(checkSize(bytes)).frame,
       seal: (answer) => deliverResponse.encode({ answer }),
       streamTypes: [Lane.LANE_CONTROL, Lane.LANE_APPEND],
       createHandler: () => (from, body) => this.#handle(from, body),
@@ -107,9 +108,6 @@ export class MessageHandler {
 
   #handle(from: NodeId, body: DeliverBody): undefined {
     switch (body.$case) {
-      case 'steady':
-        for (const message of body.value) this.#dropIfInvalid(from, () => this.#handleMessage(from, message));
-        return undefined;
       case 'messages':
         return this.#handleMessages(from, body.value);
       case 'checkpoint':

@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
 import { EventEmitter } from 'node:events';
-import { isDeepStrictEqual } from 'node:util';
 import { crc32 } from 'node:zlib';
 import type { Message } from '../../../src/raft/message.js';
 import { deliverRequest, offerToWire, type peerMethods, snapshotRequest } from '../../../src/rpc/codec/peer.js';
@@ -9,7 +8,6 @@ import { Handlers } from '../../../src/rpc/server/service.js';
 import { PeerTransport } from '../../../src/store/peer/transport.js';
 import { EMPTY_DIGEST, encodeApplied, encodeHardState } from '../../../src/store/storage/layout.js';
 import { CHAIN_START, encodeChunk } from '../../../src/store/storage/log-chunk.js';
-import { readBothWays } from '../../unit/rpc/codec/raft-frame-twin.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { append, bytesOf, CLUSTER_ID, heartbeat, helloFrame, helloOf, messagesFrame, snapshotOf, uuidOf } from '../../unit/store/peer/fixture.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
@@ -27,7 +25,7 @@ const SNAPSHOT_BYTES_MAX = 1 << 20;
 export const peerFrames: Target = {
   name: 'peer-frames',
   about:
-    'streams of frames from other StoreSvrs, up to the Raft core (store/peer/inbound.ts, peer-inbox.ts, snapshot-intake.ts, rpc/codec/raft.ts, raft-frame.ts)',
+    'streams of frames from other StoreSvrs, up to the Raft core (store/peer/inbound.ts, message-handler.ts, snapshot-receiver.ts, rpc/codec/raft.ts)',
   shape: { parts: 'frames', payload: 'proto', seal },
   generate(random) {
     if (random.chance(0.3)) return packFrames(snapshotFrames(random).map((payload) => ({ kind: SNAPSHOT, payload })));
@@ -37,11 +35,7 @@ export const peerFrames: Target = {
   },
   feed(input) {
     const stage = new Stage();
-    for (const { kind, payload } of unpackFrames(input)) {
-      const { byHand, generated } = readBothWays(Buffer.from(payload));
-      mustHold(isDeepStrictEqual(byHand, generated), 'a frame that is read by hand says what the generated code reads in it');
-      stage.feed(kind, Buffer.from(payload));
-    }
+    for (const { kind, payload } of unpackFrames(input)) stage.feed(kind, Buffer.from(payload));
     return stage.end();
   },
 };

@@ -1,60 +1,34 @@
 import { expect } from 'chai';
 import type { EntryType } from '../../../../src/raft/types.js';
-import { deliverRequest, writeChecksum } from '../../../../src/rpc/codec/peer.js';
-import { type FramedMessage, decodeDeliverFrame, raftToWire, encodeDeliverFrame } from '../../../../src/rpc/codec/raft.js';
+import { deliverRequest } from '../../../../src/rpc/codec/peer.js';
+import { encodeDeliverFrame, type FramedMessage, raftFromWire } from '../../../../src/rpc/codec/raft.js';
 import { SeededRandom } from '../../seeded-random.js';
-import { plain, readBothWays } from './raft-frame-twin.js';
 
-const FRAMES = 5_000;
+const FRAMES = 500;
 /** Around each length that a varint can have. */
 const SIZES = [0, 1, 0x7f, 0x80, 0x3fff, 0x4000, 2 ** 21, 2 ** 28, 2 ** 32 - 1, 2 ** 32, 2 ** 35, 2 ** 42, 2 ** 47];
 
 describe('raft frame', () => {
-  it('writes the bytes that the generated code writes, and reads what was written', () => {
+  it('round-trips messages with numbers of every length', () => {
     const random = new SeededRandom(1);
     for (let count = 0; count < FRAMES; count++) {
       const messages = Array.from({ length: 1 + random.below(4) }, () => steadyMessage(random));
-      const bytes = encodeDeliverFrame(messages);
-      expect(bytes.toString('hex')).to.equal(generated(messages).toString('hex'));
-      const frame = decodeDeliverFrame(bytes);
-      expect(frame?.$case === 'steady' && frame.value.map(plain)).to.deep.equal(messages.map(plain));
+      expect(decoded(encodeDeliverFrame(messages))).to.deep.equal(messages);
     }
-  });
-
-  it('writes a frame with any other message, and reads it, the generated way', () => {
-    const random = new SeededRandom(2);
-    const vote: FramedMessage = { from: 1, to: 2, term: 3, type: 'vote', lastIndex: 1, lastTerm: 2, isTransfer: false };
-    const messages = [steadyMessage(random), vote];
-    const bytes = encodeDeliverFrame(messages);
-    expect(bytes.toString('hex')).to.equal(generated(messages).toString('hex'));
-    expect(decodeDeliverFrame(bytes)?.$case).to.equal('messages');
-  });
-
-  it('takes of changed bytes only what the generated code and the rules take, and the same of it', () => {
-    const random = new SeededRandom(3);
-    let takenCount = 0;
-    for (let count = 0; count < 2 * FRAMES; count++) {
-      const bytes = Buffer.from(encodeDeliverFrame(Array.from({ length: 1 + random.below(3) }, () => steadyMessage(random))));
-      for (let left = 1 + random.below(2); left > 0; left--) bytes[random.below(bytes.length)] = random.below(256);
-      writeChecksum(bytes);
-      const both = readBothWays(bytes);
-      expect(both.byHand).to.deep.equal(both.generated);
-      if (both.isByHand) takenCount += 1;
-    }
-    expect(takenCount).to.be.above(FRAMES / 10);
   });
 
   it('copies the data of entries out of the frame', () => {
     const entries = [{ index: 7, term: 4, type: 'normal' as const, data: Buffer.from('seven') }];
     const bytes = encodeDeliverFrame([{ from: 1, to: 2, term: 9, type: 'append', previousIndex: 6, previousTerm: 4, commitIndex: 3, entries }]);
-    const frame = decodeDeliverFrame(bytes);
+    const [message] = decoded(bytes);
     bytes.fill(0);
-    expect(frame?.$case === 'steady' && frame.value.map(plain)[0]).to.have.nested.property('entries[0].data', Buffer.from('seven').toString('hex'));
+    expect(message).to.have.deep.nested.property('entries[0].data', Buffer.from('seven'));
   });
 });
 
-function generated(messages: readonly FramedMessage[]): Buffer {
-  return deliverRequest.encode({ frame: { $case: 'messages', value: { messages: messages.map(raftToWire) } } });
+function decoded(bytes: Buffer): FramedMessage[] {
+  const { frame } = deliverRequest.verifyAndDecode(bytes);
+  return frame?.$case === 'messages' ? frame.value.messages.map(raftFromWire) : [];
 }
 
 /** One that obeys the rules; numbers of every length. */
