@@ -24,7 +24,7 @@ import { COUNTED_HEADER } from '../auth/authenticator.js';
 import type { TlsIdentity } from '../auth/tls.js';
 import { RESPONSE_BYTES_MAX } from '../limits.js';
 import { type CallTarget, setTarget } from '../misdirected.js';
-import { closingSilentSockets } from '../server/grpc-internals.js';
+import { controlSockets } from '../server/grpc-internals.js';
 import { errorFromWire, isFromServer } from '../status.js';
 import { timeoutFactorAt, SilenceDetector } from './keepalive.js';
 
@@ -304,8 +304,7 @@ export class Connection {
     this.context = context;
     const host = splitAddress(address).host.replace(/^\[(.*)\]$/, '$1');
     const named = context === undefined || isIP(host) === 0 ? {} : { 'grpc.ssl_target_name_override': PLACEHOLDER_SERVER_NAME };
-    const dialing = closingSilentSockets(credentialsOf(host, context));
-    if (options.isUnref === true) unrefSockets(dialing);
+    const dialing = controlSockets(credentialsOf(host, context), { isUnref: options.isUnref ?? false });
     this.client = new Client(targetOf(address, host), dialing, { ...CHANNEL_OPTIONS, ...named });
     this.#watch();
   }
@@ -370,24 +369,4 @@ function credentialsOf(host: string, context: SecureContext | undefined): Channe
   if (context === undefined) return credentials.createInsecure();
   // Verify the certificate against the dialed host, not the server name in the handshake.
   return credentials.createFromSecureContext(context, { checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate) });
-}
-
-/**
- * Stops the sockets of a channel from keeping the process alive. grpc-js references a socket while any stream is open,
- * even an idle one, and has no option to prevent that. Has no effect if grpc-js connects differently.
- */
-function unrefSockets(dialing: ChannelCredentials): void {
-  const make = (dialing as Partial<ChannelCredentials>)._createSecureConnector;
-  if (typeof make !== 'function') return;
-  dialing._createSecureConnector = (...args) => {
-    const connector = make.apply(dialing, args);
-    const connect = connector.connect.bind(connector);
-    connector.connect = async (tcp) => {
-      const connected = await connect(tcp);
-      const socket = connected.socket.unref();
-      socket.ref = () => socket;
-      return connected;
-    };
-    return connector;
-  };
 }

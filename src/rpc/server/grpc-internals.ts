@@ -175,31 +175,42 @@ class TrialStream extends EventEmitter {
 type Connector = ReturnType<ChannelCredentials['_createSecureConnector']>;
 
 /**
- * Makes closing a channel also close its sockets that have received nothing. grpc-js 1.14.7 leaks a socket that is
- * waiting for its first frame, so each attempt to reach a stalled process would hold a socket on both machines until it
- * resumes. Has no effect if grpc-js connects differently.
+ * Takes control of a channel's sockets, for two things that grpc-js 1.14.7 has no option for. Has no effect if grpc-js
+ * connects differently.
+ *
+ * Closing the channel also closes its sockets that have received nothing. Otherwise each attempt to reach a stalled
+ * process would hold a socket on both machines until that process resumes.
+ *
+ * With `isUnref`, the sockets do not keep the process alive. Otherwise any open stream would, even an idle one.
  */
-export function closingSilentSockets(credentials: ChannelCredentials): ChannelCredentials {
+export function controlSockets(credentials: ChannelCredentials, { isUnref }: { readonly isUnref: boolean }): ChannelCredentials {
   const make = (credentials as Partial<ChannelCredentials>)._createSecureConnector;
-  if (typeof make === 'function') credentials._createSecureConnector = (...args) => new ClosingConnector(make.apply(credentials, args));
+  if (typeof make === 'function') credentials._createSecureConnector = (...args) => new ControlledConnector(make.apply(credentials, args), isUnref);
   return credentials;
 }
 
-class ClosingConnector implements Connector {
+class ControlledConnector implements Connector {
   readonly #connector: Connector;
+  readonly #isUnref: boolean;
   readonly #sockets = new Set<Socket>();
   #isDestroyed = false;
 
-  constructor(connector: Connector) {
+  constructor(connector: Connector, isUnref: boolean) {
     this.#connector = connector;
+    this.#isUnref = isUnref;
   }
 
-  connect(socket: Socket): ReturnType<Connector['connect']> {
+  async connect(tcp: Socket): ReturnType<Connector['connect']> {
     // grpc-js destroys the socket when this promise rejects.
-    if (this.#isDestroyed) return Promise.reject(new Error('the channel was closed while it connected'));
-    this.#sockets.add(socket);
-    socket.once('close', () => this.#sockets.delete(socket));
-    return this.#connector.connect(socket);
+    if (this.#isDestroyed) throw new Error('the channel was closed while it connected');
+    this.#sockets.add(tcp);
+    tcp.once('close', () => this.#sockets.delete(tcp));
+    const connected = await this.#connector.connect(tcp);
+    if (this.#isUnref) {
+      const socket = connected.socket.unref();
+      socket.ref = () => socket;
+    }
+    return connected;
   }
 
   waitForReady(): Promise<void> {
