@@ -233,7 +233,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('frames-without-end', {
     rule: 'style 29: only so many frames are on their way',
     file: 'client/transport/stream.ts',
-    from: 'this.#unansweredCount < FRAMES_IN_FLIGHT &&',
+    from: '&& this.#unansweredCount < FRAMES_IN_FLIGHT',
     to: '',
     test: ['client/transport/stream.test.ts', 'has no more frames on the way than FRAMES_IN_FLIGHT'],
   }),

@@ -185,8 +185,8 @@ export class SentFrame {
   }
 
   begin({ id, sentAtMs, deadlineMs, opCountMax }: Readonly<Record<'id' | 'sentAtMs' | 'deadlineMs' | 'opCountMax', number>>): void {
-    // Most clients never need a frame of the maximum size.
-    if (opCountMax > this.#requests.counts.length) this.#requests = newRequests(OPS_PER_FRAME_MAX);
+    // Thousands of small frames may each have one operation that waits at the server, so a frame grows only as needed.
+    if (opCountMax > this.#requests.counts.length) this.#requests = newRequests(Math.min(2 * opCountMax, OPS_PER_FRAME_MAX));
     // V8 would have to record each young waiter that is stored in an old array.
     // oxlint-disable-next-line unicorn/no-new-array -- Array.from() would cost more than the operations.
     this.#waiters = new Array<Waiter | undefined>(opCountMax);
@@ -280,10 +280,13 @@ export class SentFrame {
 
   /** Settles the operations that a reply answers. Throws PROTOCOL at the first mismatch; earlier ones stay settled. */
   settle(reply: OpsReply, validator: AnswerValidator): void {
-    this.awaitsFirstReply = false;
     const { opCount, places } = reply;
+    const isAcknowledgement = opCount === 0 && this.awaitsFirstReply;
+    this.awaitsFirstReply = false;
+    if (isAcknowledgement) return;
+    if (opCount === 0) throw protocolError('an empty reply to a frame that already had a reply');
     if (places === undefined && opCount !== this.opCount) throw protocolError(`${opCount} answers for a frame of ${this.opCount}`);
-    if (2 * opCount > this.#seqs.words.length) this.#seqs = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
+    if (2 * opCount > this.#seqs.words.length) this.#seqs = new ColumnBuffer({ width: 8, lengthMax: 2 * opCount });
     this.#seqs.load(reply.seqs);
     ANSWER.returnedBefore = this.returnedBefore;
     ANSWER.key = undefined;

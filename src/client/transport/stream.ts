@@ -15,12 +15,13 @@ import { protocolError } from '../errors.js';
 import { ATTEMPT_MAX_MS } from '../retry.js';
 import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.js';
 
-/** The maximum number of frames without any reply. Two keep both client and server busy. */
+/**
+ * The maximum number of frames without any reply. Two keep both client and server busy. A frame whose operations all
+ * wait at the server is acknowledged with an empty reply, so it does not count.
+ */
 export const FRAMES_IN_FLIGHT = 2;
 /** This many queued operations are sent immediately if the stream has capacity. Fewer wait for the end of the turn. */
 export const FLUSH_THRESHOLD_OPS = 128;
-/** The maximum number of frames with operations that wait at the server for a raise or a handoff. */
-const FRAMES_PENDING_MAX = 1_000;
 /** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
 const SERVER_TIMEOUT_MS = 900;
 /** Replaces ATTEMPT_MAX_MS until the first reply while this process is stalling. */
@@ -153,7 +154,7 @@ export class OperationStream {
   }
 
   #canSend(): boolean {
-    return !this.#isFull && this.#unansweredCount < FRAMES_IN_FLIGHT && this.#frames.size < FRAMES_PENDING_MAX;
+    return !this.#isFull && this.#unansweredCount < FRAMES_IN_FLIGHT;
   }
 
   #scheduleFlush(): void {
@@ -199,6 +200,7 @@ export class OperationStream {
         reservationIds: frame.hasIntents && reservationIds.sizeBytes > 0 ? reservationIds : undefined,
         counts: frame.hasCounts ? counts : undefined,
         floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorIndexes, length: frame.floorCount },
+        acknowledge: this.#stream === undefined,
         traceparent: frame.span?.traceparent ?? '',
       },
       MESSAGE_SCRATCH,

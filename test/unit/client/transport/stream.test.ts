@@ -89,6 +89,30 @@ describe('OperationStream', () => {
     expect(fixture.sizes).to.have.length(FRAMES_IN_FLIGHT + 1);
   });
 
+  it('keeps sending while thousands of acknowledged frames wait at the server', async () => {
+    for (let at = 0; at < 1_500; at++) {
+      fixture.send(1);
+      await fixture.turn();
+      fixture.stream.reply({ id: fixture.stream.frames[at]!.id });
+    }
+    const [other] = fixture.send(1);
+    await fixture.turn();
+    fixture.answer(1_500, 6n);
+    expect(other?.results).to.deep.equal(['7']);
+    expect(fixture.frames.slice(0, 2).map(({ acknowledge }) => acknowledge === true)).to.deep.equal([true, false]);
+    await fixture.idle();
+  });
+
+  it('fails the stream if a frame is acknowledged twice', async () => {
+    const [op] = fixture.send(1);
+    for (const expected of [[], ['PROTOCOL indefinite']]) {
+      await fixture.turn();
+      fixture.stream.reply({ id: fixture.idOf(0) });
+      expect(op?.results).to.deep.equal(expected);
+    }
+    await fixture.idle();
+  });
+
   it('looks at one reply in a turn', async () => {
     const [one] = fixture.send(1);
     await fixture.turn();
