@@ -172,8 +172,7 @@ Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each
 
 Some values parse but are probably mistakes: an unexpanded variable, \`raiseBy: 10.000\` (which is 10), \`drift: 0.01\` (a bare
 number is parts per million), or an initial member that does not listen on its address under \`members\`.
-\`seqsvr config check\` rejects them, and so does a StoreSvr with a new \`dataDir\`. An AllocSvr, or a StoreSvr that already has
-data, uses them as written and logs \`settingDoubted\`.
+\`seqsvr config check\` warns about them, and \`--strict\` makes it fail. A node uses them as written and logs \`settingDoubted\`.
 
 ## A StoreSvr: \`role: store\`
 

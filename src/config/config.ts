@@ -111,25 +111,18 @@ interface ConfigReport {
   readonly document: ConfigDocument;
   /** Errors that prevent any node from starting. */
   readonly problems: readonly ConfigProblem[];
-  /** Values that parse but are probably mistakes. A new store rejects them; other nodes only log them. */
+  /** Values that parse but are probably mistakes. They are used as written, as in 0.1.0. */
   readonly warnings: readonly ConfigProblem[];
 }
 
 /**
  * Reads and checks a config file. Throws INVALID_ARGUMENT listing every problem with its file, line, key, value and
- * rule.
+ * rule. `warn` receives a line for each value that is probably a mistake.
  */
-export function loadConfig(file: string): NodeConfig {
-  return parseConfig(readTextFile(file, 'config file'), file);
-}
-
-/**
- * Loads the config for a new data directory. Warnings count as errors, because many settings can never be changed
- * later.
- */
-export function loadConfigStrictly(file: string): NodeConfig {
+export function loadConfig(file: string, warn?: (line: string) => void): NodeConfig {
   const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
-  if (config === undefined || warnings.length > 0) throw configError([...problems, ...warnings]);
+  if (config === undefined) throw configError(problems);
+  for (const warning of warnings) warn?.(`warning: ${formatProblem(warning)}`);
   return config;
 }
 

@@ -10,8 +10,6 @@ export interface ConfigProblem {
   readonly key: string;
   /** The offending value and the rule that it breaks. */
   readonly rule: string;
-  /** Set on a warning that is harmless if connections to `address` are forwarded to `listen`. Appears in JSON output. */
-  readonly way?: { readonly address: string; readonly listen: string };
 }
 
 /** The keys and indexes from the top of a file down to a value. */

@@ -66,14 +66,13 @@ export function addressWarnings(settings: StoreSettings, document: ConfigDocumen
   ] as const;
   return listeners
     .filter(({ key, listed, advertise }) => settings[advertise] === undefined && !mayReach(own[listed], settings[key]))
-    .map(({ key, listed, advertise }) => ({
-      ...document.problem(
+    .map(({ key, listed, advertise }) =>
+      document.problem(
         ['members', index, listed],
         `others dial ${own[listed]}, and this store listens on ${settings[key]} (${key}): correct one of them, ` +
           `or set '${advertise}: ${own[listed]}' if the address is forwarded`,
       ),
-      way: { address: own[listed], listen: settings[key] },
-    }));
+    );
 }
 
 /** Whether dialling `address` could reach `listen`. A host name is assumed to be a non-loopback address of this machine. */

@@ -51,7 +51,7 @@ export const LINE_DOCS = {
     processStarting: { level: 'info', when: 'The config file was loaded and is valid.', fields: ['role', 'config', 'pid'] },
     settingDoubted: {
       level: 'warn',
-      when: 'A value in the config file is probably a mistake. The node uses it as written, because it already has data or needs none. Correct the file.',
+      when: 'A value in the config file is probably a mistake. The node uses it as written. Correct the file.',
       fields: ['at', 'key', 'rule'],
     },
     grpcServedPlainly: {

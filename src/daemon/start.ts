@@ -13,7 +13,6 @@ import { createLog, RecentLog } from '../telemetry/log.js';
 import { dependencyFindings, requireDependencies } from './dependency-floors.js';
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
-import { isForwardedTo } from './own-address.js';
 import { runProcess, STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS, systemProcess } from './process.js';
 import { requireTls } from './tls-files.js';
 
@@ -54,11 +53,7 @@ export async function start(options: { readonly config: string; readonly logLeve
   });
 }
 
-/**
- * Loads the config. An AllocSvr or a store with data starts despite warnings, so that existing files keep working. A
- * store without data rejects them: it could bootstrap a cluster with a mistaken value, or a second cluster because it
- * looks for its data in the wrong directory.
- */
+/** Loads the config. Warnings never prevent a start, because earlier releases accepted those values. */
 async function loadStartConfig({
   config: file,
   worker,
@@ -69,25 +64,13 @@ async function loadStartConfig({
   const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
   if (config === undefined) throw configError(problems);
   if (config.role === 'store') {
-    const { wasUsed: isLivedIn } = await import('../store/storage/data-dir.js');
-    if (!(await isLivedIn(config.dataDir))) {
-      const remaining = await dropForwardedAddresses(warnings);
-      if (remaining.length > 0) throw configError(remaining);
-      requireTls(config.tls);
-    }
+    const { wasUsed } = await import('../store/storage/data-dir.js');
+    if (!(await wasUsed(config.dataDir))) requireTls(config.tls);
   }
   if (worker === undefined) return { config, warnings };
   if (config.role !== 'alloc') throw new SeqError('INVALID_ARGUMENT', `${file}: only an AllocSvr has workers`);
   // The supervisor has already logged the warnings.
   return { config: workerConfig(config, worker), warnings: [] };
-}
-
-/** Drops the address warnings that a probe disproves: a container port or proxy may forward to the listen address. */
-async function dropForwardedAddresses(warnings: readonly ConfigProblem[]): Promise<readonly ConfigProblem[]> {
-  const remaining: ConfigProblem[] = [];
-  for (const warning of warnings)
-    if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen))) remaining.push(warning);
-  return remaining;
 }
 
 function warnOfUntestedGrpc(log: NodeLog): void {

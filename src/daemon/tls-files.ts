@@ -26,15 +26,12 @@ export function readTls({
   return { ca: readPemFile(ca), cert: cert === undefined ? undefined : readPemFile(cert), key: key === undefined ? undefined : readPemFile(key) };
 }
 
-/**
- * Throws INVALID_ARGUMENT unless everything in the files is usable, so that a new node never starts with some CAs
- * missing.
- */
+/** Throws INVALID_ARGUMENT if a CA file has no usable root, because no connection could then be verified. */
 export function requireTls(tls: TlsConfig | undefined): void {
   for (const files of [tls, tls?.peer]) {
     if (files === undefined) continue;
-    const { problems } = usableMaterial(readTls(files));
-    if (problems.length > 0) throw new SeqError('INVALID_ARGUMENT', `${files.ca} and ${files.cert}: ${problems.join('; ')}`);
+    const { problems, hasRoot } = usableMaterial(readTls(files));
+    if (!hasRoot) throw new SeqError('INVALID_ARGUMENT', `${files.ca} and ${files.cert}: ${problems.join('; ')}`);
   }
 }
 

@@ -315,7 +315,16 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   },
   ConfigCheck: {
     ok: 'boolean',
-    files: [{ file: 'text', role: 'text?', name: 'text?', ok: 'boolean', problems: [{ file: 'text', line: 'number?', key: 'text', rule: 'text' }] }],
+    files: [
+      {
+        file: 'text',
+        role: 'text?',
+        name: 'text?',
+        ok: 'boolean',
+        problems: [{ file: 'text', line: 'number?', key: 'text', rule: 'text' }],
+        warnings: [{ file: 'text', line: 'number?', key: 'text', rule: 'text' }],
+      },
+    ],
   },
   ConfigSettings: { file: 'text', role: 'text', settings: [{ key: 'text', value: 'any?', origin: 'text', line: 'number?' }] },
   ConfigWritten: { clusterId: 'text', isWritten: 'boolean', files: [{ name: 'text', role: 'text', file: 'text' }], certificates: ['text'] },

@@ -124,10 +124,11 @@ function addCheck(group: Argv, { output }: Streams, choose: Choose): void {
     (leaf) =>
       asLeaf(leaf)
         .positional('path', { type: 'string', demandOption: true, describe: 'Config file (YAML) or directory' })
+        .option('strict', { type: 'boolean', default: false, describe: 'Treat warnings as errors' })
         .options({ output: CONNECTION_OPTIONS.output })
         .example('$0 config check store.yaml', 'Validate one file (exit code 2 if it is invalid)')
         .example('$0 config check /etc/seqsvr', 'Validate all YAML files in a directory'),
-    (args) => choose(() => configCheck({ path: args.path, output: parseFormat(args.output) }, output)),
+    (args) => choose(() => configCheck({ path: args.path, isStrict: args.strict, output: parseFormat(args.output) }, output)),
   );
 }
 
@@ -166,20 +167,25 @@ interface CheckedFile {
   /** `undefined` if the file is invalid. */
   readonly config: NodeConfig | undefined;
   readonly problems: readonly ConfigProblem[];
+  readonly warnings: readonly ConfigProblem[];
 }
 
-/** `seqsvr config check` reports every problem with its file and line. Exits with 2 if there are any. */
-export function configCheck({ path, output }: { readonly path: string; readonly output: Format }, to: Output): number {
-  const checked = filesAt(path).map(checkFile);
+/** `seqsvr config check` reports every problem with its file and line. Exits with 2 if there are any. With `isStrict`, a warning is a problem. */
+export function configCheck(
+  { path, output, isStrict = false }: { readonly path: string; readonly output: Format; readonly isStrict?: boolean },
+  to: Output,
+): number {
+  const checked = filesAt(path).map((file) => checkFile(file, isStrict));
   const problems = checked.flatMap((file) => file.problems);
   const body = {
     ok: problems.length === 0,
-    files: checked.map(({ file, config, problems: own }) => ({ file, role: config?.role, name: config?.name, ok: own.length === 0, problems: own })),
+    files: checked.map(({ file, config, ...found }) => ({ file, role: config?.role, name: config?.name, ok: config !== undefined, ...found })),
   };
   const good = checked.flatMap(({ file, config }) => (config === undefined ? [] : [`${file}: good: ${config.role} ${config.name}\n`]));
   print(to, output, { kind: 'ConfigCheck', body, table: good.join('') });
   // Problems go to stderr, as they do for every other command that reads a config file.
   if (isHumanReadable(output)) for (const problem of problems) to.talk(formatProblem(problem));
+  for (const warning of checked.flatMap((file) => file.warnings)) to.talk(`warning: ${formatProblem(warning)}`);
   return problems.length === 0 ? EXIT.ok : EXIT.usage;
 }
 
@@ -220,17 +226,22 @@ function filesAt(path: string): string[] {
   return names.sort().map((name) => join(path, name));
 }
 
-function checkFile(file: string): CheckedFile {
+function checkFile(file: string, isStrict: boolean): CheckedFile {
   let text: string;
   try {
     text = readTextFile(file);
   } catch (error) {
     if (!SeqError.is(error)) throw error;
-    return { file, config: undefined, problems: [{ file, line: undefined, key: '', rule: `cannot be read: ${messageOf(error.cause)}` }] };
+    return {
+      file,
+      config: undefined,
+      problems: [{ file, line: undefined, key: '', rule: `cannot be read: ${messageOf(error.cause)}` }],
+      warnings: [],
+    };
   }
   const { config, problems, warnings } = examineConfig(text, file);
-  // A node with existing data tolerates questionable values, but an explicit check reports them as errors.
-  return warnings.length === 0 ? { file, config, problems } : { file, config: undefined, problems: [...problems, ...warnings] };
+  if (isStrict && warnings.length > 0) return { file, config: undefined, problems: [...problems, ...warnings], warnings: [] };
+  return { file, config, problems, warnings };
 }
 
 /** The log level is a setting of the process, although the config file has no key for it. */

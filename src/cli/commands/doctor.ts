@@ -169,7 +169,7 @@ function readConfig(file: string): { readonly config: NodeConfig | undefined; re
         check,
         verdict: 'warn',
         what: formatProblem(warning),
-        todo: 'a node with existing data tolerates this, but a new store refuses to start',
+        todo: 'correct it, or the node uses the value as written',
       }),
     );
     if (config !== undefined && doubtful.length > 0) return { config, findings: doubtful };

@@ -242,8 +242,8 @@ export function initFiles(options: InitOptions): InitFile[] {
 
 /** Throws INVALID_ARGUMENT if `seqsvr config check` would reject the file. */
 function requireValid({ name, text }: Pick<InitFile, 'name' | 'text'>): void {
-  const { problems, warnings } = examineConfig(text, `${name}.yaml`);
-  if (problems.length + warnings.length > 0) throw configError([...problems, ...warnings]);
+  const { problems } = examineConfig(text, `${name}.yaml`);
+  if (problems.length > 0) throw configError(problems);
 }
 
 function peerAddressFor(address: string): string {

@@ -3,7 +3,7 @@ import { systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError, show } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
-import { loadConfigStrictly, type StoreConfig } from '../../config/config.js';
+import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isSameGeometry, showGeometry } from '../../model/geometry.js';
 import { quietGrpc } from '../../rpc/transport.js';
@@ -41,7 +41,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     );
   }
   const given = args.bump === 'auto' ? undefined : parseBump(args.bump);
-  const config = loadBootstrapConfig(args.config);
+  const config = loadBootstrapConfig(args.config, voices);
   const file = resolve(args.file);
   const snapshot = await readSnapshotFile(file);
   const { header } = snapshot;
@@ -90,8 +90,8 @@ function parseBump(text: string): bigint {
   return bump;
 }
 
-function loadBootstrapConfig(file: string): StoreConfig {
-  const config = loadConfigStrictly(file);
+function loadBootstrapConfig(file: string, { output }: Streams): StoreConfig {
+  const config = loadConfig(file, (line) => output.talk(line));
   if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} is the config of an AllocSvr: only stores have data to restore`);
   if (config.join)
     throw new SeqError(

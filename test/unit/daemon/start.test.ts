@@ -53,25 +53,15 @@ describe('seqsvr start with config warnings', () => {
     return exit;
   }
 
-  it('founds nothing, and says all of them', async () => {
-    const { child, said } = await start(storeText('~/a', 'drift: 0.01\n'));
-    expect(await ended(child)).to.equal(2);
-    expect(said).to.include("node.yaml:5: dataDir: names a folder called '~'").and.to.include('node.yaml:9: drift: a number without a unit');
-    expect(existsSync(join(folder, '~'))).to.equal(false);
-  });
-
-  it('goes on with data that it has, where they are, and warns', async () => {
-    const first = await start(storeText("'./~/a'"));
-    expect(first.log.some(({ event }) => event === 'settingDoubted')).to.equal(false);
-    await ended(first.child, 'SIGTERM');
-    expect(existsSync(join(folder, '~/a/identity.json'))).to.equal(true);
-    const second = await start(storeText('~/a', 'drift: 0.01\nkeepLogEntries: 10.000\n'));
-    expect(second.log.filter(({ event }) => event === 'settingDoubted').map(({ level, at, key }) => [level, at, key])).to.deep.equal([
+  it('starts a new store with the values as written, and logs each warning', async () => {
+    const { child, log, said } = await start(storeText('~/a', 'drift: 0.01\nkeepLogEntries: 10.000\n'));
+    expect(log.at(-1)?.['event'], said).to.equal('processReady');
+    expect(log.filter(({ event }) => event === 'settingDoubted').map(({ level, at, key }) => [level, at, key])).to.deep.equal([
       ['warn', 'node.yaml:5', 'dataDir'],
       ['warn', 'node.yaml:9', 'drift'],
       ['warn', 'node.yaml:10', 'keepLogEntries'],
     ]);
-    expect(second.log.at(-1)?.['event'], second.said).to.equal('processReady');
-    await ended(second.child, 'SIGTERM');
+    expect(existsSync(join(folder, '~/a/identity.json'))).to.equal(true);
+    await ended(child, 'SIGTERM');
   });
 });

@@ -100,12 +100,12 @@ describe('the certificate files of a node', () => {
     expect(said).to.deep.equal(['error certificatePassedOver', 'error certificatePassedOver']);
   });
 
-  it('must be whole for a node that begins', async () => {
+  it('must hold a usable root for a new store', async () => {
     const next = await made(100);
     const tls = { ...files, peer: undefined, tokens: undefined };
     expect(() => requireTls(tls)).not.to.throw();
     writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
-    expect(() => requireTls(tls)).to.throw(SeqError, `${files.ca} and ${files.cert}: the roots: line `);
+    expect(() => requireTls(tls), 'one root is still usable').not.to.throw();
     expect(() => requireTls({ ...tls, ca: files.cert, peer: files })).to.throw(SeqError, 'no root is in it');
     expect(() => requireTls(undefined)).not.to.throw();
   });

@@ -45,6 +45,19 @@ describe('config files', () => {
     expect(json.said.talk).to.equal('');
   });
 
+  it('accepts a probable mistake with a warning, and rejects it with --strict', () => {
+    const path = write('doubtful.conf', ALLOC.replace('/data/b', '~/b'));
+    const lenient = heard();
+    expect(configCheck({ path, output: 'json' }, lenient.output)).to.equal(0);
+    expect(lenient.said.talk).to.include(`warning: ${path}:5: dataDir: names a folder called '~'`);
+    const [file] = JSON.parse(lenient.said.out).files;
+    expect([file.ok, file.problems, file.warnings[0].key]).to.deep.equal([true, [], 'dataDir']);
+    const strict = heard();
+    expect(configCheck({ path, output: 'table', isStrict: true }, strict.output)).to.equal(2);
+    expect(strict.said.out).to.equal('');
+    expect(strict.said.talk).to.include(`${path}:5: dataDir:`);
+  });
+
   it('says of a file that is not there that it cannot be read', () => {
     const nowhere = heard();
     expect(configCheck({ path: join(folder, 'no.yaml'), output: 'table' }, nowhere.output)).to.equal(2);
