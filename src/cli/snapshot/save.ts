@@ -6,6 +6,7 @@ import { SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { programVersion } from '../../daemon/version.js';
+import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { showVersion } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
 import { AdminServiceService as Admin, type SaveSnapshotResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
@@ -88,7 +89,7 @@ function targetPath(given: string): string {
 
 /** Writes one stream to the file. Partial data is discarded, because a retry may get a snapshot at another index. */
 async function receive(channel: Channel, file: string, session: StoreSession): Promise<SavedSnapshot> {
-  const stream = channel.serverStream(Admin.saveSnapshot, { clusterId: '' });
+  const stream = channel.serverStream(Admin.saveSnapshot, { clusterId: '', knownLevel: NEWEST_LEVEL });
   const timeoutMs = (): number => Math.min(STALL_MS, session.finder.leftMs);
   const stallTimer = new StallTimer(timeoutMs, () => stream.destroy(new SeqError('UNAVAILABLE', `${channel.address} stopped sending the snapshot`)));
   let writer: SnapshotWriter | undefined;

@@ -123,9 +123,9 @@ export function storeAdminService(parts: AdminParts): Service {
         throw new SeqError('INVALID_ARGUMENT', `${parts.name} is not quarantined: it has no data to move aside`);
       }),
       disarmAlarms: handlers.unary<DisarmAlarmsRequest, DisarmAlarmsResponse>((request) => disarm(parts.alarms, request)),
-      saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(({ clusterId }, stream) => {
+      saveSnapshot: handlers.serverStream<SaveSnapshotRequest, SaveSnapshotResponse>(({ clusterId, knownLevel }, stream) => {
         requireCluster(clusterId, node.identity.clusterId);
-        source.send(stream, (error) => handlers.refuse(stream, error));
+        source.send(stream, (error) => handlers.refuse(stream, error), knownLevel);
       }),
     },
   };

@@ -8,6 +8,7 @@ import { CHUNK_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import type { StoreState } from '../state/state.js';
 import type { Growth } from './growth.js';
 import { metadataToWire } from './metadata.js';
+import { downgradeSnapshot } from './source-downgrade.js';
 
 /** A reader that accepts no data for this long is dropped, because its snapshot occupies memory. */
 export const STALL_MAX_MS = 10_000;
@@ -50,6 +51,7 @@ export interface SnapshotStream {
 interface Reader {
   readonly stream: SnapshotStream;
   readonly refuse: (error: unknown) => void;
+  readonly knownLevel: number | undefined;
   isClosed: boolean;
   /** Cancels the hashing or the stall timer. */
   cancel: () => void;
@@ -72,10 +74,13 @@ export class SnapshotSource {
     this.#clock = clock;
   }
 
-  /** Throws RESOURCE_EXHAUSTED while another snapshot is being read. `refuse` ends the stream with an error. */
-  send(stream: SnapshotStream, refuse: (error: unknown) => void): void {
+  /**
+   * Throws RESOURCE_EXHAUSTED while another snapshot is being read. `refuse` ends the stream with an error.
+   * `knownLevel` is the highest cluster level that the reader supports; 0.1.0 and 0.2.0 report none.
+   */
+  send(stream: SnapshotStream, refuse: (error: unknown) => void, knownLevel: number | undefined): void {
     if (this.#reader !== undefined) throw new SeqError('RESOURCE_EXHAUSTED', 'another snapshot is being read', { retryAfterMs: BUSY_RETRY_AFTER_MS });
-    const reader: Reader = { stream, refuse, isClosed: false, cancel: () => undefined, resume: () => undefined, onSent: () => undefined };
+    const reader: Reader = { stream, refuse, knownLevel, isClosed: false, cancel: () => undefined, resume: () => undefined, onSent: () => undefined };
     this.#reader = reader;
     stream.on('drain', () => reader.resume());
     for (const event of ['cancelled', 'close', 'error'] as const) stream.on(event, () => this.#close(reader));
@@ -88,13 +93,14 @@ export class SnapshotSource {
   /** Called after leadership is confirmed, so the snapshot contains everything committed before the request. */
   #begin(reader: Reader): void {
     if (reader.isClosed) return;
-    const { cluster, level } = this.#node.state;
+    const { cluster, level, lineage } = this.#node.state;
     if (cluster === undefined) return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
-    const copy = this.#node.copyState();
+    const whole = { ...this.#node.copyState(), level };
+    const copy = reader.knownLevel === undefined ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage }) } : whole;
     const takenAtMs = this.#clock.wallMs();
     reader.onSent = () => this.#observe({ type: 'backupSent', index: copy.index, totalBytes: copy.data.length, takenAtMs });
     reader.cancel = sha256Of(copy.data, this.#clock, (sha256) => {
-      const metadata = { ...copy, clusterId: cluster.clusterId, version: cluster.version, level, takenAtMs, totalBytes: copy.data.length, sha256 };
+      const metadata = { ...copy, clusterId: cluster.clusterId, version: cluster.version, takenAtMs, totalBytes: copy.data.length, sha256 };
       reader.stream.write({ part: { $case: 'title', value: metadataToWire(metadata) } });
       this.#pump(reader, copy.data, 0);
     });

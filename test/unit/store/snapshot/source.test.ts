@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
+import { NEWEST_LEVEL } from '../../../../src/model/cluster-level.js';
 import type { SaveSnapshotResponse } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import type { StoreEvent } from '../../../../src/store/events.js';
 import { CHUNK_BYTES_MAX } from '../../../../src/store/peer/snapshot-receiver.js';
@@ -64,7 +65,7 @@ describe('SnapshotSource', () => {
 
   it('serves one reader at a time, and the next once that one has gone away', async () => {
     const first = await begin({ hasRoom: false });
-    expect(() => source.send(new TestStream(true), () => undefined)).to.throw(SeqError, 'another snapshot is being read');
+    expect(() => source.send(new TestStream(true), () => undefined, NEWEST_LEVEL)).to.throw(SeqError, 'another snapshot is being read');
     first.tell('cancelled');
     expect((await begin()).isEnded).to.equal(true);
   });
@@ -77,7 +78,7 @@ describe('SnapshotSource', () => {
 
   async function begin({ hasRoom = true } = {}): Promise<TestStream> {
     const stream = new TestStream(hasRoom);
-    source.send(stream, (error) => refusals.push(error));
+    source.send(stream, (error) => refusals.push(error), NEWEST_LEVEL);
     await clock.settle();
     return stream;
   }

@@ -382,6 +382,11 @@ export interface HoldLevelResponse {
 export interface SaveSnapshotRequest {
   /** The expected cluster id, 32 hex digits. A mismatch fails with PERMISSION_DENIED. Empty: not checked. */
   clusterId: string;
+  /**
+   * The highest cluster level that the caller can read. Absent: the snapshot has the formats of 0.2.0, or those of 0.1.0
+   * if they can hold the state.
+   */
+  knownLevel?: number | undefined;
 }
 
 export interface SaveSnapshotResponse {
@@ -2890,13 +2895,16 @@ export const HoldLevelResponse: MessageFns<HoldLevelResponse> = {
 };
 
 function createBaseSaveSnapshotRequest(): SaveSnapshotRequest {
-  return { clusterId: "" };
+  return { clusterId: "", knownLevel: undefined };
 }
 
 export const SaveSnapshotRequest: MessageFns<SaveSnapshotRequest> = {
   encode(message: SaveSnapshotRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.clusterId !== "") {
       writer.uint32(10).string(message.clusterId);
+    }
+    if (message.knownLevel !== undefined) {
+      writer.uint32(16).uint32(message.knownLevel);
     }
     return writer;
   },
@@ -2920,6 +2928,14 @@ export const SaveSnapshotRequest: MessageFns<SaveSnapshotRequest> = {
             }
 
             message.clusterId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.knownLevel = reader.uint32();
             continue;
           }
         }

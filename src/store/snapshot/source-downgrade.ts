@@ -1,0 +1,31 @@
+import { KEYS_LEVEL } from '../../model/cluster-level.js';
+import { setMapToWire } from '../../rpc/codec/model.js';
+import { ClusterRecord, LevelRecord, StateSnapshot } from '../../rpc/gen/seqsvr/v1/log.js';
+import { type Cluster, LEVEL_KEY } from '../state/state.js';
+
+/** The kinds of record that both releases read as they are. */
+const UNCHANGED_KINDS = new Set(['alloc', 'member', 'removed', 'audit', 'block', 'hash']);
+
+/**
+ * Rewrites the snapshot `data` of `state` for seqctl 0.1.0 or 0.2.0, which reject a state that has anything unknown in
+ * it. The result has the formats of 0.1.0 if those can hold the state, and otherwise those of 0.2.0.
+ *
+ * It omits what cluster level 3 adds, so it restores like a backup of 0.2.0. Nothing that bounds a counter may be
+ * omitted here.
+ */
+export function downgradeSnapshot(
+  data: Uint8Array,
+  state: { readonly cluster: Cluster; readonly lineage: readonly string[] },
+): { readonly data: Uint8Array; readonly level: number } {
+  const { keySlots, writeTimeoutMs, sets: map } = state.cluster;
+  const level = keySlots === undefined && writeTimeoutMs === undefined && state.lineage.length === 0 ? 0 : KEYS_LEVEL;
+  const entries = map.sets.map(({ name, firstUid, lastUid, seeds, clusterId }) => ({ name, firstUid, lastUid, seeds, clusterId }));
+  const sets = map.version === 0 ? undefined : setMapToWire({ version: map.version, home: map.home, sets: entries });
+  const records = StateSnapshot.decode(data).records.flatMap(({ key, value }) => {
+    if (key === LEVEL_KEY) return level === 0 ? [] : [{ key, value: Buffer.from(LevelRecord.encode({ level }).finish()) }];
+    if (key === 'cluster') return [{ key, value: Buffer.from(ClusterRecord.encode({ ...ClusterRecord.decode(value), sets }).finish()) }];
+    const isKept = key === 'lineage' ? state.lineage.length > 0 : UNCHANGED_KINDS.has(key.split('/')[0] ?? '');
+    return isKept ? [{ key, value }] : [];
+  });
+  return { data: StateSnapshot.encode({ records }).finish(), level };
+}
