@@ -596,6 +596,22 @@ tests:
               description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
               runbook_url: docs/runbooks.md#seqsvrstatediffers
 
+  # A store finds its files missing at every check.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_store_data_deleted_total{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '0x10 6+6x20'
+    alert_rule_test:
+      - { alertname: SeqsvrDataDeleted, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrDataDeleted
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: s, instance: store-1, job: seqsvr-store }
+            exp_annotations:
+              summary: Files in the data directory of store-1 were deleted
+              description: Its data exists only while it runs. Run 'seqctl snapshot save FILE' before any store restarts.
+              runbook_url: docs/runbooks.md#seqsvrdatadeleted
+
   # One write hangs.
   - interval: 1m
     input_series:

@@ -150,6 +150,15 @@ groups:
           description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
           runbook_url: docs/runbooks.md#seqsvrstatediffers
 
+      - alert: SeqsvrDataDeleted
+        expr: increase(seqsvr_store_data_deleted_total[5m]) > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: Files in the data directory of {{ $labels.instance }} were deleted
+          description: Its data exists only while it runs. Run 'seqctl snapshot save FILE' before any store restarts.
+          runbook_url: docs/runbooks.md#seqsvrdatadeleted
+
       - alert: SeqsvrDiskStalls
         expr: increase(seqsvr_store_disk_stalls_total[15m]) > 0
         for: 0m

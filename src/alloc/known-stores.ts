@@ -1,20 +1,16 @@
-import { mkdir, open, readFile, rename } from 'node:fs/promises';
+import { mkdir, open, readFile, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { hasCode } from '../base/errors.js';
+import { hasCode, optional } from '../base/errors.js';
+import type { KnownStores } from '../store/client/client.js';
 
 const FILE = 'stores.json';
 /** A cluster has at most 7 members, even during a membership change. A file with far more is invalid. */
 const STORES_MAX = 64;
 
-/** The last known stores of the cluster. The stores in the config file may all have been replaced since. */
-interface KnownStores {
-  /** 32 hex digits. */
-  readonly clusterId: string;
-  /** `host:port` of each store. */
-  readonly stores: readonly string[];
-}
-
-/** Persists KnownStores. Losing the file is safe, because the config file also lists stores. */
+/**
+ * Persists the founding that an AllocSvr has served, and its stores, since those in the config file may all have been
+ * replaced. Without the file, the AllocSvr trusts its config file alone.
+ */
 export class KnownStoresFile {
   readonly #folder: string;
   #writing: Promise<void> = Promise.resolve();
@@ -41,12 +37,17 @@ export class KnownStoresFile {
     return writing;
   }
 
-  async #write({ clusterId, stores }: KnownStores): Promise<void> {
+  /** Removes the file, so that the next start accepts any founding. Rejects on I/O errors. */
+  remove(): Promise<void> {
+    return rm(join(this.#folder, FILE), { force: true });
+  }
+
+  async #write({ clusterId, foundingId, stores }: KnownStores): Promise<void> {
     await mkdir(this.#folder, { recursive: true });
     const path = join(this.#folder, FILE);
     const file = await open(`${path}.new`, 'w');
     try {
-      await file.writeFile(`${JSON.stringify({ format: 1, clusterId, stores }, undefined, 2)}\n`);
+      await file.writeFile(`${JSON.stringify({ format: 1, clusterId, foundingId, stores }, undefined, 2)}\n`);
       await file.sync();
     } finally {
       await file.close();
@@ -57,7 +58,12 @@ export class KnownStoresFile {
 
 function parse(value: unknown): KnownStores | undefined {
   if (typeof value !== 'object' || value === null) return undefined;
-  const { clusterId, stores } = value as Partial<Record<string, unknown>>;
+  const { clusterId, foundingId, stores } = value as Partial<Record<string, unknown>>;
   const isList = Array.isArray(stores) && stores.length <= STORES_MAX && stores.every((store) => typeof store === 'string');
-  return typeof clusterId === 'string' && /^[0-9a-f]{32}$/.test(clusterId) && isList ? { clusterId, stores } : undefined;
+  if (!isId(clusterId) || !isList || (foundingId !== undefined && !isId(foundingId))) return undefined;
+  return { clusterId, ...optional('foundingId', foundingId), stores };
+}
+
+function isId(value: unknown): value is string {
+  return typeof value === 'string' && /^[0-9a-f]{32}$/.test(value);
 }

@@ -5,11 +5,13 @@ import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import { isWildcard, splitAddress } from '../model/address.js';
 import { ActiveAlarms } from '../model/alarms.js';
+import { type ClusterIdentity, identityOf } from '../model/identity.js';
 import { type AllocId, type Incarnation, parseAllocId, parseIncarnation } from '../model/ids.js';
 import type { RoutingTable } from '../model/routing.js';
 import type { Cost } from '../rpc/auth/authenticator.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { CallTarget } from '../rpc/misdirected.js';
 import { Health } from '../rpc/server/health.js';
 import { type RpcServer, type ServeOptions, type ServerStats, sumServerStats } from '../rpc/server/server.js';
 import { Handlers } from '../rpc/server/service.js';
@@ -119,7 +121,7 @@ export class AllocServer {
       clock,
       onBug: onFatal,
       routingVersion: () => node.table?.version,
-      ownName: () => ({ clusterId: node.registration?.clusterId, formerClusterIds: node.table?.formerClusterIds ?? [], node: id }),
+      ownName: () => ({ cluster: clusterOf(node), isFounded: true, node: id }),
     });
     const service = new AllocService({
       node,
@@ -207,6 +209,7 @@ async function connectToStores(options: AllocServerOptions): Promise<StoreClient
   return new StoreClient({
     endpoints: [...new Set([...(known?.stores ?? []), ...options.stores])],
     clusterId: options.clusterId ?? known?.clusterId,
+    founding: known,
     onStores: (found) => {
       // A full disk must not end the process here, because the next start can still use the configured stores.
       file?.write(found).catch((error: unknown) => observe({ type: 'storesNotSaved', why: messageOf(error) }));
@@ -224,7 +227,7 @@ function createNode(
 ): { readonly node: AllocNode; readonly peers: ChannelPool } {
   const { clock, wire = grpcTransport, random, observe, zone, renewEveryMs, onFatal, dataDir, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS } = options;
   const incarnation = options.incarnation ?? parseIncarnation(random.id128());
-  const peers = new ChannelPool({ clock, wire, targetAt: (address) => ({ cluster: node.table?.clusterId, node: nameAt(node.table, address) }) });
+  const peers = new ChannelPool({ clock, wire, targetAt: (address) => targetAt(node.table, address) });
   const node: AllocNode = new AllocNode({
     id,
     incarnation,
@@ -244,9 +247,14 @@ function createNode(
   return { node, peers };
 }
 
-/** Returns the id of the AllocSvr that the table lists at `address`. */
-function nameAt(table: RoutingTable | undefined, address: string): string | undefined {
-  return table?.allocs.find((alloc) => alloc.address === address)?.id;
+/** Returns `undefined` before the first table. A table from stores of release 0.1.0 lacks the cluster id. */
+function clusterOf({ table, registration }: AllocNode): ClusterIdentity | undefined {
+  return table && (identityOf(table) ?? registration);
+}
+
+/** Names the AllocSvr that the table lists at `address`. */
+function targetAt(table: RoutingTable | undefined, address: string): CallTarget {
+  return { cluster: table?.clusterId, founding: table && identityOf(table), node: table?.allocs.find((alloc) => alloc.address === address)?.id };
 }
 
 async function listen(wire: Transport, options: ServeOptions, onFailure: () => void): Promise<RpcServer> {

@@ -26,6 +26,11 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     load: async () => (await import('./commands/start.js')).startCommand,
     seeAlso: ['dev', 'cluster status'],
   },
+  'start-over': {
+    summary: 'Let an AllocSvr join a cluster that was founded anew on empty directories',
+    load: async () => (await import('./commands/start-over.js')).startOverCommand,
+    seeAlso: ['snapshot restore', 'start'],
+  },
   init: {
     summary: 'Generate the config files for a new cluster',
     load: async () => (await import('./commands/init.js')).initCommand,

@@ -158,6 +158,7 @@ const STATUS_COLOURS: Readonly<Record<string, Colour>> = {
   FAIL: 'red',
   VIOLATED: 'red',
   CORRUPT: 'red',
+  DELETED: 'red',
   NOSPACE: 'red',
 };
 const STATUS_WORD = new RegExp(`(?<![\\w'-])(?:${Object.keys(STATUS_COLOURS).join('|')})(?![\\w'-])`, 'g');

@@ -24,6 +24,7 @@ const BACKUP_WARN_MS = 7_200_000;
 
 const ALARM_RUNBOOKS: Readonly<Record<string, string>> = {
   CORRUPT: 'SeqsvrStateDiffers',
+  DELETED: 'SeqsvrDataDeleted',
   NOSPACE: 'SeqsvrDiskLow',
   CLOCK_JUMP: 'SeqsvrClockJumps',
   ORDER: 'SeqsvrSecondOwner',

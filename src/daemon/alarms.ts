@@ -6,6 +6,7 @@ import { type Observer, observeTypes } from '../base/observer.js';
 import type { ActiveAlarms } from '../model/alarms.js';
 import type { DiskUse } from '../store/api/admin-service.js';
 import type { StoreEvent } from '../store/events.js';
+import { findDeletedFile } from '../store/storage/data-dir.js';
 import { type DiskSpace, diskSpaceAt } from '../telemetry/store-metrics.js';
 
 /**
@@ -13,7 +14,7 @@ import { type DiskSpace, diskSpaceAt } from '../telemetry/store-metrics.js';
  * handled it safely, so it raises no alarm.
  */
 const JUMP_MIN_MS = 1_000;
-/** How often a store checks its free disk space. */
+/** How often a store checks its files and its free disk space. */
 export const DISK_CHECK_EVERY_MS = 10_000;
 const MIB = 1_048_576;
 const FREE_WARN_BYTES = 1_024 * MIB;
@@ -22,6 +23,7 @@ const FREE_FAIL_BYTES = 256 * MIB;
 /** Raises alarms for the StoreSvr events that need an operator's attention. */
 export function storeAlarms(alarms: ActiveAlarms, clock: Clock): Observer<StoreEvent> {
   return observeTypes<StoreEvent>({
+    dataDeleted: ({ path }) => alarms.raise('DELETED', `${path} was deleted, and the next restart loses the store's data`, clock.wallMs()),
     stateDiffers: (event) =>
       alarms.raise('CORRUPT', `store ${event.from} holds another state after entry ${event.index}: 'seqctl endpoint hash' compares`, clock.wallMs()),
   });
@@ -43,15 +45,18 @@ interface DiskQueries {
   /** Resolves to `undefined` if the file system cannot be queried. */
   readonly space: (folder: string) => Promise<DiskSpace | undefined>;
   readonly bytesIn: (folder: string) => Promise<number>;
+  readonly deletedFile: (folder: string) => Promise<string | undefined>;
 }
 
 /**
  * Monitors a store's disk and raises NOSPACE each time free space drops below the threshold that `seqctl doctor` uses.
+ * It reports deleted files at every check, so that disarming their alarm cannot hide them.
  * A failed query raises no alarm, because a store with a broken disk exits anyway.
  */
 export class DiskMonitor {
   readonly #alarms: ActiveAlarms;
   readonly #clock: Clock;
+  readonly #observe: Observer<StoreEvent>;
   readonly #folder: string;
   readonly #queries: DiskQueries;
   readonly #stopTimer: () => void;
@@ -60,11 +65,12 @@ export class DiskMonitor {
   #isChecking = false;
 
   constructor(
-    options: { readonly alarms: ActiveAlarms; readonly clock: Clock; readonly folder: string },
-    queries: DiskQueries = { space: diskSpaceAt, bytesIn },
+    options: { readonly alarms: ActiveAlarms; readonly clock: Clock; readonly observe: Observer<StoreEvent>; readonly folder: string },
+    queries: DiskQueries = { space: diskSpaceAt, bytesIn, deletedFile: (folder) => findDeletedFile(folder).catch(() => undefined) },
   ) {
     this.#alarms = options.alarms;
     this.#clock = options.clock;
+    this.#observe = options.observe;
     this.#folder = options.folder;
     this.#queries = queries;
     void this.#check();
@@ -84,8 +90,10 @@ export class DiskMonitor {
     // Do not pile up queries on a disk that hangs.
     if (this.#isChecking) return;
     this.#isChecking = true;
-    const [space, dataBytes] = await Promise.all([this.#queries.space(this.#folder), this.#queries.bytesIn(this.#folder)]);
+    const [queries, folder] = [this.#queries, this.#folder];
+    const [space, dataBytes, deleted] = await Promise.all([queries.space(folder), queries.bytesIn(folder), queries.deletedFile(folder)]);
     this.#isChecking = false;
+    if (deleted !== undefined) this.#observe({ type: 'dataDeleted', path: deleted });
     this.#usage = space && { dataBytes, freeBytes: space.freeBytes };
     if (space === undefined) return;
     const { verdict, what } = checkDiskSpace(space, this.#folder);

@@ -189,6 +189,7 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
     when: 'Another replica has a different state at the same log index, and it is unclear which is wrong. An alarm is raised.',
     fields: [`from`, 'index'],
   },
+  dataDeleted: { when: 'A file of the data directory is gone. Repeated every 10 s, and an alarm is raised.', fields: ['path'] },
   levelRaised: { when: 'The cluster level was raised. Versions that do not support it are rejected from now on.', fields: ['level', 'reason'] },
   levelHeld: { when: 'An operator put the cluster level on hold.', fields: ['reason'] },
   levelReleased: { when: 'The hold was lifted, so the cluster level may rise again.', fields: ['reason'] },

@@ -31,6 +31,7 @@ export const STORE_LEVELS = {
   snapshotFailed: 'warn',
   diskStalled: 'warn',
   stateDiffers: 'error',
+  dataDeleted: 'error',
   removedFromCluster: 'error',
   peerRefused: 'warn',
   badMessage: 'warn',
@@ -96,7 +97,7 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
   const arbiterLog = log.component('arbiter');
   const alarms = new ActiveAlarms();
   let disk: DiskMonitor | undefined;
-  const observers = [logEvent, storeAlarms(alarms, clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
+  const observe = observeAll(logEvent, storeAlarms(alarms, clock), ...(telemetry === undefined ? [] : [telemetry.observe]));
   const server = await StoreServer.start({
     ...config,
     alarms,
@@ -122,7 +123,7 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
         },
         onTakenOver: (takeover) => telemetry?.takenOver(takeover),
       }),
-    observe: observeAll(...observers),
+    observe,
     onFatal,
     onRemoved: () =>
       fail(
@@ -132,7 +133,7 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
       ),
   });
   telemetry?.watch(server);
-  disk = new DiskMonitor({ alarms, clock, folder: config.dataDir });
+  disk = new DiskMonitor({ alarms, clock, observe, folder: config.dataDir });
   return {
     address: server.address,
     stop: () => {

@@ -220,6 +220,7 @@ function storeObserver(store: StoreMetrics, isLeading: () => boolean): Observer<
     snapshotFailed: () => store.snapshot('failed'),
     snapshotReceived: () => store.snapshot('received'),
     diskStalled: () => store.diskStalled(),
+    dataDeleted: () => store.dataDeleted(),
     stateDiffers: () => store.stateDiffers(),
     backupSent: (event) => store.backupSent(event),
     sectionsAssigned: decided,

@@ -3,11 +3,12 @@ import { SeqError, show } from '../base/errors.js';
 /**
  * Conditions on a node that need an operator's attention:
  * - CORRUPT: its data is corrupt.
+ * - DELETED: files of its data directory were deleted while it runs.
  * - NOSPACE: its disk is nearly full.
  * - CLOCK_JUMP: one of its clocks jumped relative to the others.
  * - ORDER: a client has seen a higher number than the uid's owner has allocated.
  */
-export const ALARM_KINDS = ['CORRUPT', 'NOSPACE', 'CLOCK_JUMP', 'ORDER'] as const;
+export const ALARM_KINDS = ['CORRUPT', 'DELETED', 'NOSPACE', 'CLOCK_JUMP', 'ORDER'] as const;
 export type AlarmKind = (typeof ALARM_KINDS)[number];
 
 export interface Alarm {

@@ -15,6 +15,9 @@ export const NEWEST_LEVEL = 3;
 /** The cluster level that key slots and a committed write timeout require. */
 export const KEYS_LEVEL = 2;
 
+/** A cluster that is founded at this cluster level or above gets a founding id. */
+export const FOUNDING_LEVEL = 3;
+
 /** The data is intact but requires a newer release. This must never be treated as corruption. */
 export class UnknownLevelError extends SeqError {
   constructor(level: number, what: string) {

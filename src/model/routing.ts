@@ -46,6 +46,8 @@ export interface RoutingTable extends WriteTerms {
   readonly clusterId?: string | undefined;
   /** The clusters that this one was restored from, newest first. */
   readonly formerClusterIds?: readonly string[] | undefined;
+  /** See Founding in identity.ts. */
+  readonly foundingId?: string | undefined;
 }
 
 export interface Owner {

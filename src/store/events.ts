@@ -49,6 +49,8 @@ export type StoreEvent =
   | { readonly type: 'memberRemoved'; readonly nodeId: number }
   /** Another replica has a different state at the same index, and it is unclear which is wrong. This raises an alarm. */
   | { readonly type: 'stateDiffers'; readonly from: number; readonly index: number }
+  /** A file of the data directory is gone, so the store's data exists only while it runs. This raises an alarm. */
+  | { readonly type: 'dataDeleted'; readonly path: string }
   /** The cluster may now write the formats of this cluster level. Programs that do not support it are rejected. */
   | { readonly type: 'levelRaised'; readonly level: number; readonly reason: string }
   /** An operator held or released the cluster level. */

@@ -144,7 +144,11 @@ export class StoreServer {
       clock,
       onBug: onFatal,
       routingVersion: () => node.state.cluster?.version,
-      ownName: () => ({ clusterId: identity.clusterId, formerClusterIds: node.state.lineage, node: options.name }),
+      ownName: () => ({
+        cluster: { clusterId: identity.clusterId, foundingId: node.state.cluster?.foundingId, formerClusterIds: node.state.lineage },
+        isFounded: node.state.cluster !== undefined,
+        node: options.name,
+      }),
     });
     const { alarms = new ActiveAlarms() } = options;
     const status = storeStatus({ ...options, alarms, node, authority, placement, routes });

@@ -72,7 +72,7 @@ export interface ClusterView {
   readonly health: ClusterHealth;
   /** One sentence per problem. */
   readonly problems: readonly string[];
-  /** Alarms alone do not make a cluster unhealthy. */
+  /** Of the alarms, only DELETED makes a cluster unhealthy. */
   readonly alarmCount: number;
   readonly routingVersion: Version;
   readonly nodes: readonly NodeView[];
@@ -129,7 +129,9 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
   };
   const alarmCount = answers.reduce((sum, { status }) => sum + (status?.alarms.length ?? 0), 0);
+  const deleted = answers.flatMap(({ status }) => (status?.alarms.some(({ kind }) => kind === 'DELETED') ? [status.name] : []));
   const problems = [
+    ...deleted.map((name) => `files in the data directory of ${name} were deleted: its next restart loses its data`),
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
     ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
     ...(leader?.expiredCount ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`] : []),
@@ -148,6 +150,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     expiredCount: leader?.expiredCount,
     pause,
     next:
+      (deleted.length > 0 ? { command: 'seqctl snapshot save FILE', why: 'now, before any store restarts' } : undefined) ??
       stepToServe(leader, nodes) ??
       stepToRepair(leader, nodes) ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),

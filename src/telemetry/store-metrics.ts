@@ -91,6 +91,7 @@ export class StoreMetrics {
   readonly #skipped: Counts<'restart' | 'takeover'>;
   readonly #diskStalls: Meter;
   readonly #stateDiffers: Meter;
+  readonly #dataDeleted: Meter;
   #backupTakenAtMs = 0;
   #isBlocked = false;
   #leaderTerm = 0;
@@ -128,6 +129,7 @@ export class StoreMetrics {
       { label: 'reason', values: ['restart', 'takeover'] },
     );
     this.#diskStalls = metrics.counter('seqsvr_store_disk_stalls_total', 'Writes that took longer than an election timeout.');
+    this.#dataDeleted = metrics.counter('seqsvr_store_data_deleted_total', 'Checks that found a file of the data directory missing.');
     this.#stateDiffers = metrics.counter(
       'seqsvr_store_state_differs_total',
       'Times that another replica had a different state at the same index and it was unclear which was wrong.',
@@ -167,6 +169,10 @@ export class StoreMetrics {
 
   diskStalled(): void {
     this.#diskStalls.add(1);
+  }
+
+  dataDeleted(): void {
+    this.#dataDeleted.add(1);
   }
 
   stateDiffers(): void {

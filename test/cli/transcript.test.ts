@@ -12,7 +12,7 @@ import { JSON_SHAPES } from './json-shapes.js';
 import { mismatches } from './shape.js';
 
 /** Groups that have live tests of their own: they make or change what one running cluster cannot be used for. */
-const ELSEWHERE = ['dev', 'start'];
+const ELSEWHERE = ['dev', 'start', 'start-over'];
 /** Groups of which each command has a step here. */
 const WALKED = [
   'seq',

@@ -6,6 +6,7 @@ import { CLIENT_MUTANTS } from './client-mutants.js';
 import { CONSOLE_MUTANTS } from './console-mutants.js';
 import { DAEMON_MUTANTS } from './daemon-mutants.js';
 import { GATEWAY_MUTANTS } from './gateway-mutants.js';
+import { IDENTITY_MUTANTS } from './identity-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
@@ -24,6 +25,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CONSOLE_MUTANTS,
   ...DAEMON_MUTANTS,
   ...GATEWAY_MUTANTS,
+  ...IDENTITY_MUTANTS,
   ...MODEL_MUTANTS,
   ...RAFT_MUTANTS,
   ...RPC_MUTANTS,

@@ -23,7 +23,7 @@ export function alarmCommand(streams: Streams, choose: Choose): Command {
         (leaf) =>
           asLeaf(leaf)
             .options(WATCH_OPTIONS)
-            .example('$0 alarm list', 'Show CORRUPT, NOSPACE, CLOCK_JUMP and ORDER alarms with their causes')
+            .example('$0 alarm list', 'Show CORRUPT, DELETED, NOSPACE, CLOCK_JUMP and ORDER alarms with their causes')
             .epilogue('A node keeps one alarm of each kind until it restarts. Its log records every occurrence.'),
         (args) => choose(watching(args, streams, async (connection, buffered) => alarmList(connection, buffered))),
       )
@@ -50,7 +50,7 @@ export function alarmCommand(streams: Streams, choose: Choose): Command {
 /** One row of `seqctl alarm list`. */
 interface AlarmRow {
   readonly node: string;
-  /** CORRUPT, NOSPACE, CLOCK_JUMP or ORDER. */
+  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP or ORDER. */
   readonly alarm: string;
   /** The first occurrence since the alarm was last disarmed, by the node's clock. `last` is the latest. */
   readonly since: string;

@@ -76,12 +76,11 @@ export class ReplyValidator {
     const watermarks = hasKeys ? this.#keyWatermarks : this.#watermarks;
     return {
       watermarks,
-      versions: () => this.versions(),
+      versions: (isChecked) => this.versions(isChecked),
       returnCount: () => orderChecker?.returnCount ?? 0,
       onReply: (reply, receivedAtMs) => {
         if (stats !== undefined) stats.replyAtMs = receivedAtMs;
-        this.#events.onOutcome(address, undefined);
-        this.tryApplyRouting(address, reply);
+        return this.checkReply(address, reply);
       },
       validate: (answer) => {
         const error = this.validate(answer);
@@ -103,12 +102,15 @@ export class ReplyValidator {
   /**
    * Returns the versions to send with a request: that of the cached table, and a newer one if any server has reported
    * it. A server that is behind `heardVersion` waits until it has caught up.
+   *
+   * `isChecked` is false until the node at the other end of a stream or call has shown its table. Such a request asks
+   * for the whole table, because older releases do not always reject a call for another cluster (allocation rule 34).
    */
-  versions(): { readonly routingVersion: Version; readonly heardVersion: Version } {
+  versions(isChecked: boolean): { readonly routingVersion: Version; readonly heardVersion: Version } {
     const { newestVersion } = this.#watermarks;
-    const { version } = this.#cache;
+    const { version, clusterId } = this.#cache;
     return {
-      routingVersion: this.#needsFullTable ? NO_VERSION : version,
+      routingVersion: this.#needsFullTable || (!isChecked && clusterId !== undefined) ? NO_VERSION : version,
       heardVersion: isNewer(newestVersion, version) ? newestVersion : NO_VERSION,
     };
   }
@@ -159,15 +161,23 @@ export class ReplyValidator {
     return atAddress(asRemote(thrown), address);
   }
 
-  /** Applies a routing update without throwing, so that an invalid table does not cost the numbers in its reply. */
-  tryApplyRouting(address: string, routing: RoutingUpdate): void {
-    if (routing.routing === undefined && routing.routingDelta === undefined) return;
+  /**
+   * Records a reply and applies its routing update. Returns an error if the reply's answers must be discarded, because
+   * its table shows another cluster. A table that is merely invalid does not cost the numbers in its reply.
+   */
+  checkReply(address: string, reply: RoutingUpdate): SeqError | undefined {
     try {
-      this.applyRouting(routing);
+      if (reply.routing !== undefined || reply.routingDelta !== undefined) this.applyRouting(reply);
     } catch (thrown) {
       if (!(thrown instanceof SeqError)) throw thrown;
+      if (thrown.misdirected !== undefined) return thrown;
       this.#events.onOutcome(address, thrown.with({ endpoint: address }));
+      return undefined;
     }
+    this.#events.onOutcome(address, undefined);
+    // The node was not told that this client has a newer table, so it would reject keys as not enabled.
+    const lacksKeys = reply.routing !== undefined && reply.routing.keys === undefined && this.#cache.hasKeys;
+    return lacksKeys ? new SeqError('UNAVAILABLE', 'the node has no routing table with key slots yet', { definite: false }) : undefined;
   }
 
   /** Applies a routing update. Throws PROTOCOL if it is invalid. */

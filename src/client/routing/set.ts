@@ -18,8 +18,10 @@ import { Attempts } from '../transport/attempt.js';
 import { RouteRefresh } from './route-refresh.js';
 import { NodeHealth, RoutingCache, type Target } from './table.js';
 
-/** The minimum interval between fetches of the set map that uids outside all known sets may trigger. */
-const MAP_REFRESH_EVERY_MS = 1_000;
+/** The fetches before a uid outside all known sets is rejected. The first may have begun before its set was added. */
+const MAP_FETCHES_MAX = 2;
+/** How many other sets are asked for a newer map when all known nodes of one set are unreachable. */
+const SETS_ASKED_MAX = 3;
 
 /** The observers that all sets of one client share. */
 interface Observers {
@@ -47,13 +49,13 @@ export class SetConnections {
   #map: SetMap = NO_SETS;
   /** The set that counts keys, or `undefined` without a set map. */
   #keySet: SetEntry | undefined;
-  #refreshedAtMs = Number.NEGATIVE_INFINITY;
+  #isAskingOthers = false;
 
   constructor(config: ClientConfig, events: Omit<SetEvents, 'onSets'>, observers: Observers) {
     this.#config = config;
     this.#observers = observers;
     this.#events = { ...events, onSets: (sets) => this.#onSets(sets) };
-    this.home = this.#connect(config.endpoints, { cluster: config.cluster, onUnreachable: () => undefined });
+    this.home = this.#connect(config.endpoints, config.cluster);
   }
 
   get map(): SetMap {
@@ -76,7 +78,8 @@ export class SetConnections {
     const found = this.find(target);
     if (found !== undefined) return found;
     if (typeof target === 'string') return this.#fetchKeySlots(scope);
-    await this.#refreshMap(scope);
+    // Concurrent calls share each fetch, and RouteRefresh limits their rate.
+    for (let count = 0; count < MAP_FETCHES_MAX && this.find(target) === undefined; count++) await scope.wait(this.home.deps.route.refresh());
     return this.find(target) ?? this.#rejectUid(target);
   }
 
@@ -127,43 +130,51 @@ export class SetConnections {
     );
   }
 
-  /** Fetches the set map at a limited rate, so that mistyped uids cannot cause a fetch each. */
-  async #refreshMap(scope: CallScope): Promise<void> {
-    const nowMs = this.#config.clock.nowMs();
-    if (nowMs - this.#refreshedAtMs < MAP_REFRESH_EVERY_MS) return;
-    this.#refreshedAtMs = nowMs;
-    await scope.wait(this.home.deps.route.refresh());
+  /** A set may have been restored at new addresses, which only the maps of the other sets have. */
+  async #askOthers(unreachable: SetConnection): Promise<void> {
+    if (this.#isAskingOthers || unreachable.isClosed) return;
+    this.#isAskingOthers = true;
+    const candidates = this.#map.sets.slice(0, SETS_ASKED_MAX).flatMap(({ firstUid }) => this.find(toUid(firstUid)) ?? []);
+    const others = [...new Set([this.home, ...candidates])].filter((connection) => connection !== unreachable);
+    await Promise.all(others.map(({ deps }) => deps.route.refresh()));
+    this.#isAskingOthers = false;
   }
 
   #connectTo(entry: SetEntry): SetConnection {
     let connection = this.#others.get(entry.name);
     if (connection === undefined) {
-      // Cluster ids in the map are not enforced. If all seeds are down, the home set may know newer ones.
-      connection = this.#connect(entry.seeds, { cluster: undefined, onUnreachable: () => void this.home.deps.route.refresh() });
+      // An entry of an older release may name a cluster that has since been restored without a lineage.
+      connection = this.#connect(entry.seeds, entry.isConfirmed === true ? entry.clusterId : undefined);
       this.#others.set(entry.name, connection);
     }
     return connection;
   }
 
-  #connect(seeds: readonly string[], options: { readonly cluster: string | undefined; readonly onUnreachable: () => void }): SetConnection {
-    return new SetConnection({
-      ...options,
+  #connect(seeds: readonly string[], cluster: string | undefined): SetConnection {
+    const connection: SetConnection = new SetConnection({
       seeds,
+      cluster,
+      onUnreachable: () => void this.#askOthers(connection),
       config: this.#config,
       setsVersion: () => this.#map.version,
       events: this.#events,
       observers: this.#observers,
     });
+    return connection;
   }
 
-  /** Accepts a newer map from any set. Uid ranges never change, so existing connections only need the new seeds. */
+  /** Accepts a newer map from any set. Uid ranges never change, so existing connections need only new seeds and ids. */
   #onSets(sets: SetMap): void {
     if (sets.version <= this.#map.version) return;
     this.#keySet = keySetOf(sets);
     this.#map = sets;
-    for (const { name, seeds } of sets.sets) {
+    for (const { name, firstUid, seeds, clusterId, isConfirmed = false } of sets.sets) {
+      // The configured endpoints stay, and so does their cluster: only a proven successor replaces it.
+      if (isConfirmed && firstUid === this.home.cache.table?.geometry.firstUid) this.home.seeds = [...this.#config.endpoints, ...seeds];
       const connection = this.#others.get(name);
-      if (connection !== undefined) connection.seeds = seeds;
+      if (connection === undefined) continue;
+      connection.seeds = seeds;
+      if (isConfirmed) connection.expect(clusterId);
     }
   }
 }
@@ -205,7 +216,7 @@ export class SetConnection {
       clock,
       wire,
       isUnref: true,
-      targetAt: (address) => ({ cluster: this.cache.clusterId, node: this.cache.nameAt(address) }),
+      targetAt: (address) => ({ cluster: this.cache.clusterId, founding: this.cache.founding, node: this.cache.nameAt(address) }),
     });
     const events = {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
@@ -228,6 +239,15 @@ export class SetConnection {
   /** Replaces the seeds after the set map has changed. */
   set seeds(seeds: readonly string[]) {
     this.#seeds = seeds;
+  }
+
+  /** Accepts only this cluster and its successors from now on, and drops the connections to any other. */
+  expect(clusterId: string): void {
+    if (this.cache.expect(clusterId)) this.#keepOnly(new Set());
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
   }
 
   /** The number of routing table fetches. */
@@ -267,10 +287,13 @@ export class SetConnection {
 
   #onTable(table: RoutingTable, previous: Version): void {
     if (this.#isClosed) return;
-    const inUse = new Set([...this.#seeds, ...this.cache.addresses()]);
-    this.attempts.keepOnly(inUse);
-    this.#pool.keepOnly(inUse);
-    this.health.keepOnly(inUse);
+    this.#keepOnly(new Set([...this.#seeds, ...this.cache.addresses()]));
     this.#events.onTable(table, previous);
+  }
+
+  #keepOnly(addresses: ReadonlySet<string>): void {
+    this.attempts.keepOnly(addresses);
+    this.#pool.keepOnly(addresses);
+    this.health.keepOnly(addresses);
   }
 }

@@ -11,12 +11,13 @@ import {
   sectionCountOf,
   showGeometry,
 } from '../../model/geometry.js';
+import { type Founding, foundingMismatch, identityOf, isSameCluster } from '../../model/identity.js';
 import { type SectionId, toUid, type Uid } from '../../model/ids.js';
 import { isSameKeySlots, KEY_BYTES_MAX, keySlotOf, type KeySlots, keysNotServedError, servedKeySlotsOf, writeText } from '../../model/keys.js';
 import { patchTable, type RoutingDelta } from '../../model/routing-delta.js';
 import { type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
-import { isSameCluster, misdirected } from '../../rpc/misdirected.js';
+import { misdirected } from '../../rpc/misdirected.js';
 
 /** Names a counter: a parsed uid, which is always a bigint, or a validated key. */
 export type Target = Uid | string;
@@ -29,6 +30,8 @@ export class RoutingCache {
   /** `undefined` until the options or a table name the cluster. */
   #clusterId: string | undefined;
   #index: RoutingIndex | undefined;
+  /** Whether the cached table is from a cluster that is no longer the expected one. */
+  #isReplaced = false;
   /** The geometry of a set never changes. */
   #grid: NumericGeometry | undefined;
   /** `undefined` if the set serves no keys. */
@@ -46,13 +49,30 @@ export class RoutingCache {
     return this.#clusterId;
   }
 
+  /** The founding that the cached table is from. */
+  get founding(): Founding | undefined {
+    return this.#index && identityOf(this.#index.table);
+  }
+
   get table(): RoutingTable | undefined {
     return this.#index?.table;
   }
 
-  /** NO_VERSION while there is no table. */
+  /** NO_VERSION while there is no table of the expected cluster. */
   get version(): Version {
-    return this.#index?.table.version ?? NO_VERSION;
+    return this.#index === undefined || this.#isReplaced ? NO_VERSION : this.#index.table.version;
+  }
+
+  /**
+   * Accepts only this cluster and its successors from now on. Returns false if nothing changes, because the cached table
+   * is from one of them.
+   */
+  expect(clusterId: string): boolean {
+    const held = this.#index && identityOf(this.#index.table);
+    if (clusterId === this.#clusterId || (held !== undefined && !this.#isReplaced && isSameCluster(clusterId, held))) return false;
+    this.#clusterId = clusterId;
+    this.#isReplaced = true;
+    return true;
   }
 
   get hasKeys(): boolean {
@@ -139,7 +159,7 @@ export class RoutingCache {
   apply(table: RoutingTable): boolean {
     this.#requireCluster(table);
     if (this.#index !== undefined) {
-      if (!isNewer(table.version, this.#index.table.version)) return false;
+      if (!isNewer(table.version, this.version)) return false;
       const { geometry } = this.#index.table;
       if (!isSameGeometry(geometry, table.geometry)) {
         throw new SeqError(
@@ -150,6 +170,7 @@ export class RoutingCache {
     }
     this.#applyKeySlots(table);
     this.#index = new RoutingIndex(table);
+    this.#isReplaced = false;
     this.#grid ??= toNumericGeometry(table.geometry);
     this.#clusterId = table.clusterId ?? this.#clusterId;
     return true;
@@ -168,11 +189,22 @@ export class RoutingCache {
 
   /**
    * Accepts the known cluster and clusters restored from it. A second restore of the same snapshot is rejected, because
-   * its bump may not cover the numbers that the first has allocated. Tables of release 0.1.0 have no cluster id.
+   * its bump may not cover the numbers that the first has allocated.
    */
-  #requireCluster({ clusterId, formerClusterIds = [] }: RoutingTable): void {
-    if (clusterId === undefined || this.#clusterId === undefined || isSameCluster(this.#clusterId, { clusterId, formerClusterIds })) return;
-    throw misdirected('cluster', `the node belongs to cluster ${clusterId}, but this client expects ${this.#clusterId}`);
+  #requireCluster(table: RoutingTable): void {
+    const expected = this.#clusterId;
+    if (expected === undefined) return;
+    const { founding } = this;
+    const found = identityOf(table);
+    if (found === undefined) {
+      // A table of release 0.1.0 names no cluster, but no such node belongs to a cluster that has a founding id.
+      if (founding?.foundingId === undefined && table.version.generation >= this.version.generation) return;
+      throw misdirected('cluster', `the node belongs to an older cluster, but this client expects ${expected}`);
+    }
+    if (!isSameCluster(expected, found))
+      throw misdirected('cluster', `the node belongs to cluster ${found.clusterId}, but this client expects ${expected}`);
+    const mismatch = founding && foundingMismatch(founding, found);
+    if (mismatch !== undefined) throw misdirected('cluster', mismatch);
   }
 
   /**

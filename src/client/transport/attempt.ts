@@ -97,7 +97,7 @@ export class Attempts {
   }
 
   /** The validator of the set, which Watch streams report to as well. */
-  get validator(): Pick<ReplyValidator, 'versions' | 'tryApplyRouting' | 'recordFailure'> {
+  get validator(): Pick<ReplyValidator, 'versions' | 'checkReply' | 'recordFailure'> {
     return this.#validator;
   }
 
@@ -145,9 +145,10 @@ export class Attempts {
     return this.#callUnary(address, async () => {
       const channel = this.#pool.to(address);
       const reply = await (typeof target === 'string'
-        ? channel.call(SeqService.advanceKey, { key: target, to, ...this.#versions() }, scope.attempt())
-        : channel.call(SeqService.advance, { uid: target, to, ...this.#versions() }, scope.attempt()));
-      this.#validator.tryApplyRouting(address, reply);
+        ? channel.call(SeqService.advanceKey, { key: target, to, ...this.#versions(false) }, scope.attempt())
+        : channel.call(SeqService.advance, { uid: target, to, ...this.#versions(false) }, scope.attempt()));
+      const refusal = this.#validator.checkReply(address, reply);
+      if (refusal !== undefined) throw refusal;
       const seq = seqFromWire(reply.seq);
       if (seq < to) throw protocolError(`the counter is at ${seq} after advancing to ${to}`);
       const [low, high] = [lowOf(seq), highOf(seq)];
@@ -161,11 +162,12 @@ export class Attempts {
   /** Resolves once the cache is at least as new as that node's table. */
   getRoute(address: string, options: CallOptions): Promise<void> {
     return this.#callUnary(address, async () => {
-      const request = { routingVersion: this.#versions().routingVersion, setsVersion: BigInt(this.#setsVersion()) };
+      const request = { routingVersion: this.#versions(true).routingVersion, setsVersion: BigInt(this.#setsVersion()) };
       const reply = await this.#pool.to(address).call(RouteService.getRoute, request, options);
-      if (reply.sets !== undefined) this.#events.onSets(setMapFromWire(reply.sets));
       if (reply.routing !== undefined || reply.routingDelta !== undefined) this.#validator.applyRouting(reply);
       else if (this.#cache.table === undefined) throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
+      // AFTER the table, which may show that the node belongs to another cluster.
+      if (reply.sets !== undefined) this.#events.onSets(setMapFromWire(reply.sets));
     });
   }
 
@@ -250,8 +252,8 @@ export class Attempts {
     return new SeqError('NOT_OWNER', `${address} lost the section while the call was queued`, { ...optional('redirect', owner) });
   }
 
-  #versions(): { readonly routingVersion: common.Version | undefined; readonly heardVersion: common.Version | undefined } {
-    const { routingVersion, heardVersion } = this.#validator.versions();
+  #versions(isChecked: boolean): { readonly routingVersion: common.Version | undefined; readonly heardVersion: common.Version | undefined } {
+    const { routingVersion, heardVersion } = this.#validator.versions(isChecked);
     return { routingVersion: toWire(routingVersion), heardVersion: toWire(heardVersion) };
   }
 }

@@ -42,9 +42,10 @@ const COLUMNS = {
 /** Supplies a stream with what the client knows from earlier replies, and processes new ones. */
 export interface ReplyHandler extends AnswerValidator {
   readonly watermarks: Floors;
-  versions(): { readonly routingVersion: Version; readonly heardVersion: Version };
-  /** Called for each reply BEFORE its answers are validated. */
-  onReply(reply: OpsReply, receivedAtMs: number): void;
+  /** `isChecked` says whether the node has sent its routing table on this stream. */
+  versions(isChecked: boolean): { readonly routingVersion: Version; readonly heardVersion: Version };
+  /** Called for each reply BEFORE its answers are validated. An error fails the stream instead. */
+  onReply(reply: OpsReply, receivedAtMs: number): SeqError | undefined;
   /** Returns OrderChecker.returnCount, or 0 if order checking is disabled. */
   returnCount(): number;
   /** Reports a failure of the stream and returns the error for the callers. */
@@ -54,6 +55,8 @@ export interface ReplyHandler extends AnswerValidator {
 interface OpenStream {
   readonly call: OpsClientStream;
   readonly messages: MessageWriter;
+  /** Whether the node has sent its routing table, which names its cluster. */
+  isChecked: boolean;
 }
 
 interface OperationStreamOptions {
@@ -184,7 +187,7 @@ export class OperationStream {
     this.#queue.take(opCountMax, frame);
     if (frame.opCount === 0) return void this.#freeFrames.push(frame);
     frame.finish(handler.watermarks, COLUMNS);
-    const { routingVersion, heardVersion } = handler.versions();
+    const { routingVersion, heardVersion } = handler.versions(this.#stream?.isChecked === true);
     const { uids, counts, floors, floorIndexes, keys, kinds, reservationIds } = COLUMNS;
     const bytes = encodeOpsFrame(
       {
@@ -233,7 +236,7 @@ export class OperationStream {
       const converted = channel.errorOf(error);
       if (isInUse()) this.#fail(converted);
     });
-    return { call, messages };
+    return { call, messages, isChecked: false };
   }
 
   #onDrain(): void {
@@ -247,7 +250,9 @@ export class OperationStream {
     if (frame === undefined) return this.#fail(protocolError(`a reply to frame ${reply.id}, which was not sent`));
     const { handler, clock } = this.#options;
     this.#lastReplyAtMs = clock.nowMs();
-    handler.onReply(reply, this.#lastReplyAtMs);
+    const refusal = handler.onReply(reply, this.#lastReplyAtMs);
+    if (refusal !== undefined) return this.#fail(refusal);
+    if (reply.routing !== undefined && this.#stream !== undefined) this.#stream.isChecked = true;
     if (frame.awaitsFirstReply) this.#unansweredCount -= 1;
     try {
       frame.settle(reply, handler);

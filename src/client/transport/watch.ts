@@ -211,6 +211,8 @@ class OwnerFeed {
   #cancelTimer: (() => void) | undefined;
   #lastId = 0;
   #isFull = false;
+  /** Whether the node has sent its routing table, which names its cluster. */
+  #isChecked = false;
   #isClosed = false;
 
   constructor(options: OwnerFeedOptions) {
@@ -279,7 +281,7 @@ class OwnerFeed {
   #flush(): void {
     while (this.#stream !== undefined && !this.#isFull && this.#added.size + this.#removed.length > 0) {
       const add = takeFirst(this.#added, WATCHES_PER_MESSAGE_MAX).map(([, counter]) => counter);
-      const routingVersion = versionToWire(this.#options.connection.attempts.validator.versions().routingVersion);
+      const routingVersion = versionToWire(this.#options.connection.attempts.validator.versions(this.#isChecked).routingVersion);
       this.#isFull = !this.#stream.write({ add, remove: this.#removed.splice(0, WATCHES_PER_MESSAGE_MAX), routingVersion });
     }
   }
@@ -296,11 +298,11 @@ class OwnerFeed {
   }
 
   #onResponse(response: WatchCountersResponse): void {
-    const { health, attempts } = this.#options.connection;
+    const refusal = this.#options.connection.attempts.validator.checkReply(this.address, response);
+    if (refusal !== undefined) return this.#onStreamError(refusal);
+    this.#isChecked ||= response.routing !== undefined;
     if (this.#ids.size > 0) this.#expectResponse();
     else if (response.events.length === 0) this.close();
-    health.record(this.address, undefined);
-    attempts.validator.tryApplyRouting(this.address, response);
     for (const event of response.events) {
       const subscriber = this.#subscribers.get(event.watchId);
       if (subscriber === undefined) continue;

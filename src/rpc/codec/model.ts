@@ -173,6 +173,7 @@ function convertTable(table: RoutingTable): common.RoutingTable {
     stores: table.stores.map(({ id, name, address }) => ({ id, name, address })),
     clusterId: table.clusterId ?? '',
     formerClusterIds: [...(table.formerClusterIds ?? [])],
+    foundingId: table.foundingId ?? '',
     keys: table.keySlots && { slots: keySlotsToWire(table.keySlots), runs: keys.map(rangeToWire) },
     writeTimeoutMs: table.writeTimeoutMs,
     driftPpm: table.driftPpm,
@@ -203,6 +204,7 @@ export function tableFromWire(wire: common.RoutingTable): RoutingTable {
     runs,
     ...optional('clusterId', wire.clusterId === '' ? undefined : wire.clusterId),
     ...optional('formerClusterIds', wire.formerClusterIds.length === 0 ? undefined : wire.formerClusterIds),
+    ...optional('foundingId', wire.foundingId === '' ? undefined : wire.foundingId),
     ...optional('keySlots', keySlots),
     ...writeTermsFromWire(wire),
   };

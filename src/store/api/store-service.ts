@@ -2,6 +2,7 @@ import { unreachable } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { splitAddress } from '../../model/address.js';
+import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
 import { TableHistory } from '../../model/routing-delta.js';
 import { isNewer } from '../../model/version.js';
@@ -45,7 +46,7 @@ import {
   type WatchResponse,
 } from '../../rpc/gen/seqsvr/v1/store.js';
 import { LOADS_MAX, RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import { isSameCluster, misdirected } from '../../rpc/misdirected.js';
+import { misdirected } from '../../rpc/misdirected.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { LeaseAuthority } from '../arbiter-port.js';

@@ -1,10 +1,11 @@
 import { assert } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { isDialable, splitAddress } from '../../model/address.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
+import type { Founding } from '../../model/identity.js';
 import type { Version } from '../../model/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { Channel } from '../../rpc/client/channel.js';
@@ -45,6 +46,12 @@ export interface RenewCall extends StoreCall {
   readonly moveOnAfterMs: number;
 }
 
+/** The cluster that a client works with, and where its stores are. */
+export interface KnownStores extends Founding {
+  /** `host:port` of each store. */
+  readonly stores: readonly string[];
+}
+
 export interface WatchHandlers {
   onAssignment(assignment: Assignment): void;
   /** Called once at the end, unless the watch was cancelled; open a new one then. NOT_LEADER becomes UNAVAILABLE. */
@@ -73,7 +80,9 @@ export class StoreClient {
   readonly #names = new Map<string, string>();
   /** `undefined` until it is configured or learnt from the first store that replies. */
   #clusterId: string | undefined;
-  readonly #onStores: ((known: { readonly clusterId: string; readonly stores: readonly string[] }) => void) | undefined;
+  /** `undefined` until it is given or learnt from a routing table. */
+  #founding: Founding | undefined;
+  readonly #onStores: ((known: KnownStores) => void) | undefined;
 
   /** `endpoints` needs at least one `host:port` of a StoreSvr. Throws INVALID_ARGUMENT for an invalid address. */
   constructor(options: {
@@ -88,8 +97,10 @@ export class StoreClient {
      * replies.
      */
     readonly clusterId?: string | undefined;
-    /** Called whenever the addresses of the stores change. */
-    readonly onStores?: ((known: { readonly clusterId: string; readonly stores: readonly string[] }) => void) | undefined;
+    /** The founding that the caller has worked with. Stores that were founded anew count as unreachable. */
+    readonly founding?: Founding | undefined;
+    /** Called with the first routing table, and whenever the stores or the cluster id change. */
+    readonly onStores?: ((known: KnownStores) => void) | undefined;
   }) {
     const { endpoints, clock, random } = options;
     if (endpoints.length === 0) throw new SeqError('INVALID_ARGUMENT', 'at least one StoreSvr address is needed, got none');
@@ -100,8 +111,9 @@ export class StoreClient {
     this.#random = random;
     this.#attemptTimeoutMs = options.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS;
     this.#clusterId = options.clusterId;
+    this.#founding = options.founding;
     this.#onStores = options.onStores;
-    const meantAt = (address: string) => ({ cluster: this.#clusterId, node: this.#names.get(address) });
+    const meantAt = (address: string) => ({ cluster: this.#clusterId, founding: this.#founding, node: this.#names.get(address) });
     this.#pool = new ChannelPool({ clock, wire: options.wire, targetAt: meantAt });
     // Start at random, so that the clients of a set do not all try the same StoreSvr first.
     this.#leader = new LeaderFinder({ endpoints: this.#endpoints, start: random.below(endpoints.length) });
@@ -263,14 +275,16 @@ export class StoreClient {
     const known = assignment?.table.stores.filter(({ address }) => isDialable(address)) ?? [];
     if (known.length === 0) return assignment;
     const hasChanged = known.length !== this.#names.size || known.some(({ name, address }) => this.#names.get(address) !== name);
-    this.#clusterId = assignment?.table.clusterId ?? this.#clusterId;
-    if (!hasChanged) return assignment;
+    const { clusterId = this.#clusterId, foundingId } = assignment?.table ?? {};
+    if (!hasChanged && clusterId === this.#founding?.clusterId) return assignment;
+    this.#clusterId = clusterId;
+    this.#founding = clusterId === undefined ? undefined : { clusterId, ...optional('foundingId', foundingId) };
     this.#names.clear();
     for (const { name, address } of known) this.#names.set(address, name);
     const stores = [...this.#names.keys()];
     this.#endpoints = [...new Set([...stores, ...this.#seeds])];
     this.#leader.learn(this.#endpoints);
-    if (this.#clusterId !== undefined) this.#onStores?.({ clusterId: this.#clusterId, stores });
+    if (this.#founding !== undefined) this.#onStores?.({ ...this.#founding, stores });
     return assignment;
   }
 

@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import { optional } from '../../base/errors.js';
 import { requireKnownLevel, UnknownLevelError } from '../../model/cluster-level.js';
 import { parseAllocId, parseIncarnation } from '../../model/ids.js';
 import { NO_SETS } from '../../model/sets.js';
@@ -134,6 +135,7 @@ function encodeCluster({ cluster }: StoreState): Uint8Array {
     leaseNumber: BigInt(leaseNumber),
     keySlots: cluster.keySlots && keySlotsToWire(cluster.keySlots),
     writeTimeoutMs: cluster.writeTimeoutMs,
+    foundingId: cluster.foundingId ?? '',
   }).finish();
 }
 
@@ -251,6 +253,7 @@ function loadCluster(state: StoreState, value: Uint8Array): void {
     raiseBy,
     version: versionFromWire(routingVersion),
     ...level2FromWire(added),
+    ...optional('foundingId', added.foundingId === '' ? undefined : added.foundingId),
   });
 }
 

@@ -1,6 +1,6 @@
 import { assert, unreachable } from '../../base/assert.js';
 import { optional, SeqError } from '../../base/errors.js';
-import { KEYS_LEVEL } from '../../model/cluster-level.js';
+import { FOUNDING_LEVEL, KEYS_LEVEL } from '../../model/cluster-level.js';
 import { type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
 import { keySectionCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
 import { waitMsOf } from '../../model/lease.js';
@@ -90,6 +90,8 @@ function applyInit(state: StoreState, command: CommandOf<'init'>): Result {
     auditCount: 0,
     raiseBy,
     version: { generation, value: 1 },
+    // The uuid of a data directory is random, and an emptied directory draws a new one.
+    ...optional('foundingId', level < FOUNDING_LEVEL ? undefined : members[0]?.nodeUuid),
     ...optional('keySlots', command.keySlots),
     ...optional('writeTimeoutMs', command.writeTimeoutMs),
   });

@@ -30,6 +30,8 @@ export const BLOCK_PREFIX = 'block/';
 /** The cluster's identity, settings and routing version. */
 export interface Cluster {
   readonly clusterId: string;
+  /** Absent if the cluster was founded below FOUNDING_LEVEL (model/identity.ts). */
+  readonly foundingId?: string;
   readonly geometry: Geometry;
   /** Absent until keys are enabled. */
   readonly keySlots?: KeySlots;
@@ -384,7 +386,7 @@ export class StoreState {
     };
   }
 
-  #makeTable({ clusterId, version, geometry, keySlots, writeTimeoutMs, lease }: Cluster): RoutingTable {
+  #makeTable({ clusterId, foundingId, version, geometry, keySlots, writeTimeoutMs, lease }: Cluster): RoutingTable {
     const allocs = this.allocs.filter((alloc) => alloc.state !== 'gone');
     const indexOf = new Map(allocs.map(({ incarnation }, index) => [incarnation, index]));
     // A superseded or gone incarnation has no index. Its sections are not served until its lease has expired.
@@ -401,6 +403,7 @@ export class StoreState {
       runs: ranges,
       clusterId,
       ...(this.#lineage.length === 0 ? {} : { formerClusterIds: this.#lineage }),
+      ...optional('foundingId', foundingId),
       ...optional('keySlots', keySlots),
       ...optional('writeTimeoutMs', writeTimeoutMs),
       ...(lease.driftPpm === DEFAULT_LEASE_TERMS.driftPpm ? {} : { driftPpm: lease.driftPpm }),

@@ -123,6 +123,19 @@ export function dataDirOf(path: string, { clusterId, nodeId, nodeUuid }: Identit
   };
 }
 
+/**
+ * Returns a file that the directory of a running store lacks, or `undefined`. A store goes on writing to files that were
+ * deleted, and would notice nothing until its next start. Rejects on other I/O errors.
+ */
+export async function findDeletedFile(path: string): Promise<string | undefined> {
+  const namesIn = (folder: string): Promise<string[]> =>
+    readdir(folder).catch((error: unknown) => (hasCode(error, 'ENOENT') ? [] : Promise.reject(error as Error)));
+  const [top, database] = await Promise.all([namesIn(path), namesIn(join(path, 'db'))]);
+  const names = [...top, ...database.map((name) => `db/${name.replace(/^\d+(?=\.log$)|(?<=^MANIFEST-)\d+$/, '*')}`)];
+  const missing = ['identity.json', 'marker', 'db/CURRENT', 'db/MANIFEST-*', 'db/*.log'].find((name) => !names.includes(name));
+  return missing && join(path, missing);
+}
+
 /** Reads the identity for display. Returns `undefined` if it is missing or corrupt. */
 export async function findIdentity(path: string): Promise<Identity | undefined> {
   try {

@@ -34,6 +34,15 @@ describe('KnownStoresFile', () => {
     expect(readdirSync(dir)).to.deep.equal(['stores.json']);
   });
 
+  it('keeps the founding id, until the file is removed', async () => {
+    const founded = { ...KNOWN, foundingId: 'f'.repeat(32) };
+    await file.write(founded);
+    expect(await file.read()).to.deep.equal(founded);
+    await file.remove();
+    await file.remove();
+    expect(await file.read()).to.equal(undefined);
+  });
+
   it('keeps the last of concurrent writes', async () => {
     await Promise.all([1, 2, 3, 64].map((count) => file.write(withStores(count))));
     expect(await file.read()).to.deep.equal(withStores(64));

@@ -140,7 +140,7 @@ describe('program', function () {
     [['route', 'diff', '1', 'now'], "a version is GENERATION.NUMBER or NUMBER, as route history shows it, got 'now'"],
     [['route', 'history', '--limit', '0'], '--limit must be at least 1, got 0'],
     [['section', 'pin', 'all'], "sections are ID or FIRST..LAST, whole numbers from 0, got 'all'"],
-    [['alarm', 'disarm', '--alarm', 'FIRE'], "an alarm is one of CORRUPT, NOSPACE, CLOCK_JUMP, ORDER, got 'FIRE'"],
+    [['alarm', 'disarm', '--alarm', 'FIRE'], "an alarm is one of CORRUPT, DELETED, NOSPACE, CLOCK_JUMP, ORDER, got 'FIRE'"],
     [['seq', 'next', '42', '--timeout', '5'], "got '5'"],
     [['seq', 'next', '42', '--timeout', '0s'], 'at least 1ms'],
     [['seq', 'next', '42', '--endpoints', 'localhost'], 'localhost'],

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { SeqClient, type SeqClientOptions, SeqError } from '../../../src/client/client.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { tableToWire } from '../../../src/rpc/codec/model.js';
-import type { OpsFrame, WatchCountersRequest, WatchedCounter, WatchEvent } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import type { OpsFrame, WatchCountersRequest, WatchCountersResponse, WatchedCounter, WatchEvent } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { Transport } from '../../../src/rpc/transport.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -23,6 +23,8 @@ export interface Result {
   readonly durationMs?: number;
   readonly stable?: bigint;
   readonly epoch?: bigint;
+  /** The table that the reply carries. */
+  readonly routing?: RoutingTable;
 }
 
 /** A real client on a virtual clock, whose servers answer what the test tells them to. */
@@ -94,8 +96,9 @@ export class ScriptedCluster {
         const result = this.script.shift() ?? this.answer(op);
         if (result === 'lost') continue;
         const { seq, kind, durationMs = 0, stable = 0n, epoch = 1n } = result;
+        const routing = result.routing && tableToWire(result.routing);
         const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable] };
-        this.clock.defer(() => stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, ...details }));
+        this.clock.defer(() => stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, routing, ...details }));
       }
     };
     return stream;
@@ -125,8 +128,8 @@ class FakeWatch extends EventEmitter {
   }
 
   /** Sends this event for every watched counter. */
-  tell(event: Partial<WatchEvent>): void {
+  tell(event: Partial<WatchEvent>, routing?: WatchCountersResponse['routing']): void {
     const events = [...this.watched.keys()].map((watchId) => ({ watchId, latest: event.stable ?? 0n, latestStableInMs: 0, epoch: 1n, ...event }));
-    this.emit('data', { events });
+    this.emit('data', { events, routing });
   }
 }

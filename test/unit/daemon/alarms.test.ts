@@ -2,7 +2,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS } from '../../../src/daemon/alarms.js';
+import { bytesIn, DiskMonitor, DISK_CHECK_EVERY_MS, storeAlarms } from '../../../src/daemon/alarms.js';
 import { ActiveAlarms } from '../../../src/model/alarms.js';
 import { VirtualClock } from '../virtual-clock.js';
 
@@ -14,7 +14,10 @@ describe('DiskMonitor', () => {
     const clock = new VirtualClock();
     let freeBytes: number | undefined = 9 * GIB;
     const space = () => Promise.resolve(freeBytes === undefined ? undefined : { freeBytes, sizeBytes: 10 * GIB });
-    const watch = new DiskMonitor({ alarms, clock, folder: '/data' }, { space, bytesIn: () => Promise.resolve(5) });
+    const watch = new DiskMonitor(
+      { alarms, clock, observe: () => undefined, folder: '/data' },
+      { space, bytesIn: () => Promise.resolve(5), deletedFile: () => Promise.resolve(undefined) },
+    );
     const look = async (free: number | undefined): Promise<string[]> => {
       freeBytes = free;
       await clock.elapse(DISK_CHECK_EVERY_MS);
@@ -32,6 +35,21 @@ describe('DiskMonitor', () => {
     alarms.disarm(undefined);
     await look(9 * GIB);
     expect(await look(GIB / 4), 'nobody looks any more').to.deep.equal([]);
+  });
+
+  it('raises an alarm for a deleted file, and again after it was disarmed', async () => {
+    const [alarms, clock] = [new ActiveAlarms(), new VirtualClock()];
+    const queries = {
+      space: () => Promise.resolve(undefined),
+      bytesIn: () => Promise.resolve(0),
+      deletedFile: () => Promise.resolve('/data/marker'),
+    };
+    const watch = new DiskMonitor({ alarms, clock, observe: storeAlarms(alarms, clock), folder: '/data' }, queries);
+    for (let round = 0; round < 2; round++) {
+      await clock.elapse(DISK_CHECK_EVERY_MS);
+      expect(alarms.disarm(undefined).map(({ kind, what }) => `${kind} ${what}`)).to.match(/^DELETED \/data\/marker was deleted/);
+    }
+    watch.stop();
   });
 
   it('adds up what is in the folder and below it', async () => {

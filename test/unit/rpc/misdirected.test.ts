@@ -11,14 +11,33 @@ import { Handlers } from '../../../src/rpc/server/service.js';
 const OWN = 'a'.repeat(32);
 const FORMER = 'b'.repeat(32);
 const OTHER = 'c'.repeat(32);
-const SELF: OwnName = { clusterId: OWN, formerClusterIds: [FORMER], node: 'alloc-1' };
+const FOUNDING = 'f'.repeat(32);
+const SELF: OwnName = { cluster: { clusterId: OWN, foundingId: FOUNDING, formerClusterIds: [FORMER] }, isFounded: true, node: 'alloc-1' };
 
 describe('a call that names its target', () => {
   const rows: readonly (readonly [string, CallTarget, Partial<OwnName>, string | undefined])[] = [
     ['names nobody, as 0.1.0 and curl do', {}, {}, undefined],
     ['names this cluster and this node', { cluster: OWN, node: 'alloc-1' }, {}, undefined],
     ['names a cluster that this one was restored from', { cluster: FORMER }, {}, undefined],
-    ['comes before the node knows its cluster', { cluster: OTHER }, { clusterId: undefined }, undefined],
+    ['names nobody before the node knows its cluster', {}, { cluster: undefined }, undefined],
+    ['names this founding', { founding: { clusterId: OWN, foundingId: FOUNDING } }, {}, undefined],
+    ['names the founding of a cluster that it has left', { cluster: OWN, founding: { clusterId: OTHER, foundingId: OTHER } }, {}, undefined],
+    ['names a cluster that never had a founding id', { founding: { clusterId: OWN } }, { cluster: { clusterId: OWN } }, undefined],
+    [
+      'names the founding that an older seqctl restored',
+      { founding: { clusterId: FORMER, foundingId: FOUNDING } },
+      { cluster: { clusterId: OWN, formerClusterIds: [FORMER] } },
+      undefined,
+    ],
+    [
+      'names a founding that older stores replaced',
+      { founding: { clusterId: OWN, foundingId: FOUNDING } },
+      { cluster: { clusterId: OWN } },
+      'cluster',
+    ],
+    ['names another founding', { founding: { clusterId: OWN, foundingId: OTHER } }, {}, 'cluster'],
+    ['names another founding of a former cluster', { founding: { clusterId: FORMER, foundingId: OTHER } }, {}, 'cluster'],
+    ['names a founding from before founding ids', { founding: { clusterId: OWN } }, {}, 'cluster'],
     ['names another cluster', { cluster: OTHER, node: 'alloc-1' }, {}, 'cluster'],
     ['names a sibling of this node', { cluster: OWN, node: 'alloc-2' }, {}, 'node'],
   ];
@@ -29,6 +48,18 @@ describe('a call that names its target', () => {
       const error = caught(() => requireTarget(metadata, { ...SELF, ...self }));
       expect(error?.misdirected).to.equal(outcome);
       if (outcome !== undefined) expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
+    });
+  }
+
+  for (const [what, meant, self] of [
+    ['its cluster', { cluster: OWN }, { cluster: undefined }],
+    ['its founding', { founding: { clusterId: OWN } }, { cluster: { clusterId: OWN }, isFounded: false }],
+  ] as const) {
+    it(`must be repeated if the node does not know ${what} yet`, () => {
+      const metadata = new Metadata();
+      setTarget(metadata, meant);
+      const error = caught(() => requireTarget(metadata, { ...SELF, ...self }));
+      expect([error?.code, error?.definite, error?.misdirected]).to.deep.equal(['UNAVAILABLE', true, undefined]);
     });
   }
 

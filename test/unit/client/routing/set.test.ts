@@ -79,7 +79,7 @@ describe('client, with several sets', function () {
     await expectIdle(() => client.next(1_005n), client, clock);
   });
 
-  it('asks for a newer map once a second for uids in no set, and finds the set that came', async () => {
+  it('shares its fetches of the map among uids in no set, and finds a set that is added', async () => {
     const [home, late] = (await startSets(2, 0)) as [MemorySeqServer, MemorySeqServer];
     const client = await connect(home.address);
     const before = home.callCounts.getRoute;

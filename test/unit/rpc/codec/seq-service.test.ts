@@ -15,6 +15,7 @@ describe('table codec', () => {
     driftPpm: undefined,
     marginMs: undefined,
     formerClusterIds: [],
+    foundingId: '',
     runs: Array.from({ length: 300 }, (_, at) => ({ sectionCount: 1, alloc: at % 2, epoch: BigInt(at) })),
   };
   const call = withRoutingTable(RouteServiceService.getRoute, 1);

@@ -116,6 +116,7 @@ function tableFor(id: string, { generation, value }: Version): Assignment {
     stores: [],
     clusterId: '',
     formerClusterIds: [],
+    foundingId: '',
   };
   return { routing, windows: [], incoming: [] };
 }

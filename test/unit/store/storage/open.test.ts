@@ -1,4 +1,4 @@
-import { readFile, rm } from 'node:fs/promises';
+import { readdir, readFile, rm } from 'node:fs/promises';
 import { expect } from 'chai';
 import type { ClassicLevel } from 'classic-level';
 import { SeqError } from '../../../../src/base/errors.js';
@@ -7,7 +7,7 @@ import type { StateWrite } from '../../../../src/raft/driver/ports.js';
 import { EMPTY_CONF_STATE } from '../../../../src/raft/types.js';
 import { LevelRecord } from '../../../../src/rpc/gen/seqsvr/v1/log.js';
 import { LEVEL_KEY } from '../../../../src/store/state/state.js';
-import { findIdentity, openDataDir } from '../../../../src/store/storage/data-dir.js';
+import { findDeletedFile, findIdentity, openDataDir } from '../../../../src/store/storage/data-dir.js';
 import { CorruptionError } from '../../../../src/store/storage/errors.js';
 import { encodeApplied, encodeHardState, encodeIdentity, encodeOwner, encodeStart } from '../../../../src/store/storage/layout.js';
 import { DiskStorage } from '../../../../src/store/storage/raft-storage.js';
@@ -28,6 +28,27 @@ describe('the start of a log on disk', function () {
   });
 
   afterEach(() => fixture.remove());
+
+  for (const [folderName, file] of [
+    ['', /^identity/],
+    ['', /^marker/],
+    ['', /^db$/],
+    ['db', /^CURRENT/],
+    ['db', /^MANIFEST/],
+    ['db', /\.log$/],
+  ] as const) {
+    it(`notices when ${String(file)} is deleted while it is open`, async () => {
+      const { storage } = await DiskStorage.open(await openDataDir(path, NODE), { type: 'joining' }, fail);
+      try {
+        expect(await findDeletedFile(path)).to.equal(undefined);
+        for (const name of await readdir(`${path}/${folderName}`))
+          if (file.test(name)) await rm(`${path}/${folderName}/${name}`, { recursive: true });
+        expect(await findDeletedFile(path)).to.include(path);
+      } finally {
+        await storage.close();
+      }
+    });
+  }
 
   describe('begins', () => {
     it('as a founder with a log that begins behind entry 1, committed and applied, and the voters in order', async () => {

@@ -81,7 +81,7 @@ export interface NodeVitals_CertificateSecondsLeftEntry {
 }
 
 export interface Alarm {
-  /** CORRUPT, NOSPACE, CLOCK_JUMP or ORDER. */
+  /** CORRUPT, DELETED, NOSPACE, CLOCK_JUMP or ORDER. */
   kind: string;
   /** A human-readable description of the latest occurrence. */
   what: string;

@@ -67,7 +67,14 @@ export interface RoutingTable {
     | number
     | undefined;
   /** The safety margin that a reader adds to its wait. Absent: 100. */
-  marginMs?: number | undefined;
+  marginMs?:
+    | number
+    | undefined;
+  /**
+   * 32 hex digits that tell this cluster from one that was founded anew under its id. Restores keep them. Empty for a
+   * cluster founded before 0.3.0. A client should send `cluster_id/founding_id` in the header `seqsvr-founding`.
+   */
+  foundingId: string;
 }
 
 /**
@@ -385,6 +392,7 @@ function createBaseRoutingTable(): RoutingTable {
     writeTimeoutMs: undefined,
     driftPpm: undefined,
     marginMs: undefined,
+    foundingId: "",
   };
 }
 
@@ -422,6 +430,9 @@ export const RoutingTable: MessageFns<RoutingTable> = {
     }
     if (message.marginMs !== undefined) {
       writer.uint32(88).uint32(message.marginMs);
+    }
+    if (message.foundingId !== "") {
+      writer.uint32(98).string(message.foundingId);
     }
     return writer;
   },
@@ -525,6 +536,14 @@ export const RoutingTable: MessageFns<RoutingTable> = {
             }
 
             message.marginMs = reader.uint32();
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.foundingId = reader.string();
             continue;
           }
         }

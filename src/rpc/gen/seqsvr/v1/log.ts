@@ -540,7 +540,11 @@ export interface ClusterRecord {
     | KeySlots
     | undefined;
   /** Requires cluster level 2. Absent: 10,000. */
-  writeTimeoutMs?: number | undefined;
+  writeTimeoutMs?:
+    | number
+    | undefined;
+  /** 32 hex digits that differ with each founding. Empty unless the cluster was founded at cluster level 3 or above. */
+  foundingId: string;
 }
 
 /**
@@ -3652,6 +3656,7 @@ function createBaseClusterRecord(): ClusterRecord {
     leaseNumber: 0n,
     keySlots: undefined,
     writeTimeoutMs: undefined,
+    foundingId: "",
   };
 }
 
@@ -3698,6 +3703,9 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
     }
     if (message.writeTimeoutMs !== undefined) {
       writer.uint32(88).uint32(message.writeTimeoutMs);
+    }
+    if (message.foundingId !== "") {
+      writer.uint32(98).string(message.foundingId);
     }
     return writer;
   },
@@ -3801,6 +3809,14 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
             }
 
             message.writeTimeoutMs = reader.uint32();
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.foundingId = reader.string();
             continue;
           }
         }

@@ -1,0 +1,150 @@
+import { expect } from 'chai';
+import { SeqClient } from '../../../../src/client/client.js';
+import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
+import type { RoutingTable } from '../../../../src/model/routing.js';
+import { tableToWire } from '../../../../src/rpc/codec/model.js';
+import { SkippingClock } from '../../skipping-clock.js';
+import { ScriptedCluster } from '../scripted-cluster.js';
+import { tableOf } from '../tables.js';
+
+const [OWN, OTHER, THIRD, FOUNDING] = ['a'.repeat(32), 'b'.repeat(32), 'c'.repeat(32), 'f'.repeat(32)];
+
+describe('a client that knows its cluster, at a node that ignores its headers', () => {
+  const own: RoutingTable = { ...tableOf(5, ['a:1']), clusterId: OWN, foundingId: FOUNDING };
+  let cluster: ScriptedCluster;
+
+  beforeEach(() => {
+    cluster = new ScriptedCluster();
+    cluster.table = own;
+  });
+
+  afterEach(() => cluster.client.close());
+
+  for (const [what, routing] of Object.entries({
+    'another cluster that is older': { ...tableOf(1, ['a:1'], 1), clusterId: OTHER },
+    'another cluster that is newer': { ...tableOf(1, ['a:1'], 99), clusterId: OTHER },
+    'a new founding under the same id': { ...own, version: { generation: 99, value: 1 }, foundingId: OTHER },
+    'a restore of a new founding': { ...tableOf(1, ['a:1'], 99), clusterId: THIRD, formerClusterIds: [OWN], foundingId: OTHER },
+    'a node of 0.1.0': tableOf(1, ['a:1'], 99),
+  })) {
+    it(`discards numbers that arrive with the table of ${what}`, async () => {
+      cluster.script = [
+        { seq: 1n, epoch: 5n, routing },
+        { seq: 5_001n, epoch: 5n, routing: own },
+      ];
+      expect(await cluster.after(cluster.client.next(7), 1_000)).to.equal(5_001n);
+      expect(cluster.client.status().routingVersion).to.deep.equal(own.version);
+    });
+  }
+
+  it('asks for the whole table until the node has sent it, and again on a new stream', async () => {
+    cluster.script = [{ seq: 1n, epoch: 5n, routing: own }, { seq: 2n, epoch: 5n }, 'lost', { seq: 4n, epoch: 5n, routing: own }];
+    for (const seq of [1n, 2n, 4n]) expect(await cluster.after(cluster.client.next(7), 2_000)).to.equal(seq);
+    expect(cluster.ops.map(({ frame }) => frame.routingVersion?.value ?? 0n)).to.deep.equal([0n, 5n, 5n, 0n]);
+  });
+
+  it('discards the events of a watch that arrive with the table of another cluster', async () => {
+    const watch = cluster.client.watch([{ counter: cluster.client.uid(7), after: 1 }]);
+    const range = watch.next();
+    await cluster.clock.elapse(20);
+    cluster.watch.tell({ stable: 900n }, tableToWire({ ...own, clusterId: OTHER }));
+    expect(await cluster.after(range, 600)).to.equal('pending');
+    cluster.watch.tell({ stable: 3n }, tableToWire(own));
+    expect((await range).value).to.include({ upTo: 3n });
+    await watch.return?.(undefined);
+  });
+});
+
+describe('a client with a set map', () => {
+  const open: { close(): Promise<void> }[] = [];
+
+  afterEach(async () => {
+    for (const one of open.splice(0).reverse()) await one.close();
+  });
+
+  async function startSet(firstUid: bigint, clusterId: string, generation = 1, formerClusterIds: string[] = []): Promise<MemorySeqServer> {
+    const server = await MemorySeqServer.start({ firstUid, lastUid: firstUid + 999n });
+    server.setTable({ ...server.table, version: { generation, value: 1 }, clusterId, formerClusterIds });
+    open.push(server);
+    return server;
+  }
+
+  function mapOf(version: number, entries: readonly (readonly [MemorySeqServer, string])[], isConfirmed = true): SetMap {
+    const sets = entries.map(([{ address, table }, clusterId], at) => {
+      const { firstUid, lastUid } = table.geometry;
+      return { name: `set-${at}`, firstUid, lastUid, seeds: [address], clusterId, isConfirmed };
+    });
+    return { version, home: 'set-0', sets };
+  }
+
+  async function connect({ address }: MemorySeqServer): Promise<SeqClient> {
+    const client = await SeqClient.connect({ endpoints: [address], clock: new SkippingClock(), retry: { baseMs: 1, maxMs: 5 } });
+    open.push(client);
+    return client;
+  }
+
+  it('refuses another cluster at the seeds of a confirmed entry, but not of an older one', async () => {
+    const [home, stranger] = [await startSet(0n, OWN), await startSet(1_000n, THIRD)];
+    const entries = [[home, OWN] as const, [stranger, OTHER] as const];
+    home.setSets(mapOf(1, entries, false));
+    expect(await (await connect(home)).next(1_005n)).to.equal(1n);
+    home.setSets(mapOf(2, entries));
+    expect(await (await connect(home)).next(1_005n).catch((error: unknown) => error)).to.include({ code: 'UNAVAILABLE' });
+    expect(stranger.lastSeqOf(1_005n)).to.equal(1n);
+  });
+
+  it('follows a confirmed entry to a cluster that is no successor of the one it knew', async () => {
+    const [home, former, next] = [await startSet(0n, OWN), await startSet(1_000n, OTHER, 9), await startSet(1_000n, THIRD, 2)];
+    home.setSets(
+      mapOf(1, [
+        [home, OWN],
+        [former, OTHER],
+      ]),
+    );
+    const client = await connect(home);
+    await client.next(1_005n);
+    await former.close();
+    next.setLastSeq(1_005n, 100n);
+    home.setSets(
+      mapOf(2, [
+        [home, OWN],
+        [next, THIRD],
+      ]),
+    );
+    expect(await client.next(1_005n)).to.equal(101n);
+  });
+
+  it('learns from another set where its own set was restored', async () => {
+    const [home, west, restored] = [await startSet(0n, OWN), await startSet(1_000n, OTHER), await startSet(0n, THIRD, 2, [OWN])];
+    home.setSets(
+      mapOf(1, [
+        [home, OWN],
+        [west, OTHER],
+      ]),
+    );
+    const client = await connect(home);
+    await client.next(5n);
+    await home.close();
+    restored.setLastSeq(5n, 100n);
+    west.setSets(
+      mapOf(2, [
+        [restored, THIRD],
+        [west, OTHER],
+      ]),
+    );
+    expect(await client.next(5n)).to.equal(101n);
+  });
+
+  it('serves concurrent calls for a set that was added just after a uid was rejected', async () => {
+    const [home, west] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
+    const client = await connect(home);
+    expect(await client.next(1_005n).catch((error: unknown) => error)).to.include({ code: 'INVALID_ARGUMENT' });
+    home.setSets(
+      mapOf(1, [
+        [home, OWN],
+        [west, OTHER],
+      ]),
+    );
+    expect(await Promise.all(Array.from({ length: 20 }, (_, at) => client.next(1_000 + at)))).to.deep.equal(Array(20).fill(1n));
+  });
+});
