@@ -12,14 +12,14 @@ const { values } = parseArgs({
     seconds: { type: 'string', default: '0' },
   },
 });
-// The package has the files; another language takes a copy of them.
-const published = () => dirname(dirname(dirname(fileURLToPath(import.meta.resolve('seqsvr/proto/seqsvr/v1/seq.proto')))));
-const client = new RawSeqClient({ protoDir: values.protos ?? published(), seeds: values.endpoints.split(',') });
+// The npm package contains the .proto files. In another language, copy them into your project.
+const packagedProtoDir = () => dirname(dirname(dirname(fileURLToPath(import.meta.resolve('seqsvr/proto/seqsvr/v1/seq.proto')))));
+const client = new RawSeqClient({ protoDir: values.protos ?? packagedProtoDir(), seeds: values.endpoints.split(',') });
 
 const uid = BigInt(values.uid);
 let highest = 0n;
 let count = 0;
-/** Takes one number and compares it with the highest before. */
+/** Takes one number and checks that it is above all earlier ones. */
 async function take() {
   const { first } = await client.next(uid, { floor: highest });
   if (first <= highest) throw new Error(`${first} came after ${highest}`);
@@ -35,7 +35,7 @@ console.log(`next(${uid}), 100 at once: ${first} to ${last}`);
 const { seq, exact } = await client.current(uid);
 console.log(`current(${uid}): ${seq}${exact ? '' : ' at most'}`);
 const many = await client.nextMany([uid, 7n, 4_000_000_000n, uid]);
-console.log(`nextMany: ${many.map((answer) => (typeof answer === 'bigint' ? `${answer}` : answer.message)).join(', ')}`);
+console.log(`nextMany: ${many.map((result) => (typeof result === 'bigint' ? `${result}` : result.message)).join(', ')}`);
 highest = many[3];
 
 if (values.key !== undefined) {
@@ -49,8 +49,6 @@ if (values.key !== undefined) {
 
 const endMs = Date.now() + Number(values.seconds) * 1000;
 while (Date.now() < endMs) await take();
-const { tablesLearned, redirectsFollowed, retries } = client.counts;
-console.log(
-  `${count} numbers one by one, each above the one before; tables learned ${tablesLearned}, redirects followed ${redirectsFollowed}, retries ${retries}`,
-);
+const { tablesReceived, redirectsFollowed, retries } = client.counts;
+console.log(`${count} single calls, all in order; tables received ${tablesReceived}, redirects followed ${redirectsFollowed}, retries ${retries}`);
 client.close();

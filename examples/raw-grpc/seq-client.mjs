@@ -1,85 +1,91 @@
-// A client of seqsvr as one would write it in any language that has gRPC: from the .proto files alone, nothing of our library.
+// A seqsvr client built from the .proto files alone, as a model for any language with gRPC. It does not use the seqsvr library.
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { credentials, loadPackageDefinition, Metadata, status } from '@grpc/grpc-js';
 import { loadSync } from '@grpc/proto-loader';
 
-/** How often in a row a NOT_OWNER is followed: two nodes that point at each other must not keep a call busy. */
-const HOPS_MAX = 3;
-/** One try of a call, in ms; the whole call has `timeoutMs`. */
-const TRY_TIMEOUT_MS = 2_000;
-/** Waits between tries grow from the first to the second of these, in ms, with jitter. */
-const BACKOFF_MS = [20, 1_000];
-/** What a NextManyRequest may have. */
+/** The maximum number of consecutive redirects, because two nodes may briefly point at each other. */
+const REDIRECTS_MAX = 3;
+/** The timeout of one attempt. The whole call has `timeoutMs`. */
+const ATTEMPT_TIMEOUT_MS = 2_000;
+/** The delay between attempts doubles from the base to the maximum, with jitter. */
+const BACKOFF_BASE_MS = 20;
+const BACKOFF_MAX_MS = 1_000;
+/** The server's limit for one NextManyRequest. */
 const UIDS_PER_REQUEST_MAX = 10_000;
 /** How often write() stores a record that keeps being late. */
 const WRITES_MAX = 3;
-/** A Watch stream without a heartbeat for this long is given up, in ms. */
-const SILENCE_MAX_MS = 3_000;
+/** A Watch stream without a heartbeat for this long is closed and opened again. */
+const HEARTBEAT_TIMEOUT_MS = 3_000;
 
-/** What a server said in the trailer `seqsvr-error-bin`, or a bare gRPC status, which never says what was done. */
+/** A failed call. `definite` means that the call certainly had no effect, which a plain gRPC status never guarantees. */
 export class SeqsvrError extends Error {
-  /** `isSaid`: by a server, in an ErrorDetail. */
-  constructor({ code, definite, message, redirectAddress = '', retryAfterMs = 0 }, isSaid = false) {
+  /** `isFromServer` is true for an ErrorDetail that a server sent. */
+  constructor({ code, definite, message, redirectAddress = '', retryAfterMs = 0 }, isFromServer = false) {
     super(`${code}: ${message}`);
-    Object.assign(this, { code, definite, redirectAddress, retryAfterMs, isSaid });
+    Object.assign(this, { code, definite, redirectAddress, retryAfterMs, isFromServer });
   }
 }
 
-/** Trying again is safe for all calls here: a lost reply costs a gap, never a repeat. */
+/** Every call of this client is safe to retry: a lost reply causes a gap, never a repeat. */
 const RETRYABLE = new Set(['NOT_OWNER', 'UNAVAILABLE', 'TIMEOUT', 'RESOURCE_EXHAUSTED', 'CLOSED']);
 
-/** Of two failures in a row the one to tell: a server's own words say more than gRPC's, and those about a time that was over say least. */
-function moreTelling(before, error) {
-  const rank = ({ isSaid, code }) => (isSaid || !RETRYABLE.has(code) ? 2 : code === 'TIMEOUT' ? 0 : 1);
-  if (before === undefined || rank(before) <= rank(error)) return error;
-  // The later try may have done what the one before certainly did not.
-  return Object.assign(before, { definite: before.definite && error.definite });
+/** Chooses which of two failures to report. A server's error is more useful than a gRPC status, and a timeout is the least useful. */
+function moreUsefulError(previous, error) {
+  const rank = ({ isFromServer, code }) => (isFromServer || !RETRYABLE.has(code) ? 2 : code === 'TIMEOUT' ? 0 : 1);
+  if (previous === undefined || rank(previous) <= rank(error)) return error;
+  // The later attempt may have taken effect even if the earlier one did not.
+  return Object.assign(previous, { definite: previous.definite && error.definite });
 }
 
 /** A `counter` is a uid, such as 42n, or a key, such as { key: 'inbox/ada' }. */
 export class RawSeqClient {
-  /** What it did beside plain calls. */
-  counts = { tablesLearned: 0, redirectsFollowed: 0, retries: 0 };
+  /** Statistics about routing and retries. */
+  counts = { tablesReceived: 0, redirectsFollowed: 0, retries: 0 };
   #protos;
   #seeds;
   #timeoutMs;
+  #clusterId;
   #table;
   #clients = new Map();
 
-  /** `protoDir` has the folder seqsvr/v1 with the published files; `seeds` are addresses of any nodes. */
-  constructor({ protoDir, seeds, timeoutMs = 10_000 }) {
-    // 64-bit fields as text: a JavaScript number would lose digits above 2^53.
+  /**
+   * `protoDir` contains the directory seqsvr/v1 with the .proto files. `seeds` are the addresses of any nodes. `cluster` is
+   * the expected cluster id, and defaults to the first cluster that replies.
+   */
+  constructor({ protoDir, seeds, cluster, timeoutMs = 10_000 }) {
+    // Decode 64-bit fields as strings, because a JavaScript number loses digits above 2^53.
     this.#protos = loadSync('seqsvr/v1/seq.proto', { includeDirs: [protoDir], longs: String, enums: String, defaults: true });
     this.#seeds = seeds;
+    this.#clusterId = cluster;
     this.#timeoutMs = timeoutMs;
   }
 
-  /** `count` neighbouring numbers: { first, last }. All are above `floor`, the highest number that the caller has seen. */
+  /** Takes `count` consecutive numbers and returns { first, last }. All are above `floor`, the highest number that the caller has seen. */
   async next(counter, { count = 1, floor = 0n } = {}) {
-    const { first, last } = await this.#onOwner(counter, isKey(counter) ? 'NextKey' : 'Next', { count, floor: `${floor}` });
+    const { first, last } = await this.#callOwner(counter, isKey(counter) ? 'NextKey' : 'Next', { count, floor: `${floor}` });
     return { first: BigInt(first), last: BigInt(last) };
   }
 
-  /** The last number handed out, and if it is exact: { seq, exact }. */
+  /** Returns { seq, exact }: the last number handed out, or an upper bound if `exact` is false. */
   async current(counter) {
-    const { seq, exact } = await this.#onOwner(counter, isKey(counter) ? 'CurrentKey' : 'Current', {});
+    const { seq, exact } = await this.#callOwner(counter, isKey(counter) ? 'CurrentKey' : 'Current', {});
     return { seq: BigInt(seq), exact };
   }
 
-  /** A number for each uid, in the order asked: a bigint or a SeqsvrError each. One request for each owner. */
+  /** Returns a bigint or a SeqsvrError for each uid, in the same order. Sends one request to each owner. */
   async nextMany(uids) {
     const deadline = Date.now() + this.#timeoutMs;
-    const answers = Array.from({ length: uids.length });
-    let places = uids.map((_, place) => place);
-    for (let tries = 0; places.length > 0; tries++) {
-      if (tries > 0) await this.#pause(tries, 0, deadline);
-      const groups = await this.#byOwner(uids, places, deadline);
-      await Promise.all([...groups].map(([address, group]) => this.#nextGroup(address, { uids, group, answers, deadline })));
-      const isLate = Date.now() >= deadline;
-      places = isLate ? [] : places.filter((place) => RETRYABLE.has(answers[place].code));
+    const results = Array.from({ length: uids.length });
+    let indexes = uids.map((_, index) => index);
+    for (let attempt = 0; indexes.length > 0; attempt++) {
+      if (attempt > 0) await this.#backOff(attempt, 0, deadline);
+      const groups = await this.#groupByOwner(uids, indexes, deadline);
+      await Promise.all([...groups].map(([address, group]) => this.#nextGroup(address, { uids, group, results, deadline })));
+      const isExpired = Date.now() >= deadline;
+      indexes = isExpired ? [] : indexes.filter((index) => RETRYABLE.has(results[index].code));
     }
-    return answers;
+    return results;
   }
 
   /** Reserves a number, runs `store(seq)` and settles it. `store` must be an upsert: a late record is stored again. */
@@ -87,25 +93,25 @@ export class RawSeqClient {
     for (let attempt = 0; attempt < WRITES_MAX; attempt++) {
       const id = randomUUID();
       const elapsedMs = stopwatch();
-      const { seq, lastsMs } = await this.#onOwner(counter, 'Reserve', { id });
+      const { seq, lastsMs } = await this.#callOwner(counter, 'Reserve', { id });
       if (elapsedMs() >= lastsMs) continue;
       // If this throws, the record may still be committed. The reservation is NOT settled, and expires.
       await store(BigInt(seq));
-      const wasQuick = elapsedMs() < lastsMs;
+      const isInTimeLocally = elapsedMs() < lastsMs;
       // The owner decides. Our own clock counts only if the owner is unreachable or does not know this number.
-      const isInTime = await this.#onOwner(counter, 'Settle', { id }).then(
-        (settled) => (settled.seq === seq ? settled.outcome === 'SETTLE_OUTCOME_IN_TIME' : wasQuick),
-        () => wasQuick,
+      const isInTime = await this.#callOwner(counter, 'Settle', { id }).then(
+        (settled) => (settled.seq === seq ? settled.outcome === 'SETTLE_OUTCOME_IN_TIME' : isInTimeLocally),
+        () => isInTimeLocally,
       );
       if (isInTime) return BigInt(seq);
     }
     throw new SeqsvrError({ code: 'TIMEOUT', definite: false, message: `the record was late ${WRITES_MAX} times` });
   }
 
-  /** How far a reader may read, at least `after`. Ask BEFORE reading. */
+  /** Returns the number up to which a reader may read, at least `after`. Call it BEFORE reading. */
   async stable(counter, after = 0n) {
-    const { stable, latest, latestStableInMs } = await this.#onOwner(counter, 'Stable', { after: `${after}` });
-    // A new owner does not know yet, but `latest` becomes stable by time alone.
+    const { stable, latest, latestStableInMs } = await this.#callOwner(counter, 'Stable', { after: `${after}` });
+    // A new owner does not know the stable number yet, but `latest` is stable after this delay.
     if (stable === undefined) await sleep(latestStableInMs);
     const upTo = BigInt(stable ?? latest);
     return upTo > after ? upTo : after;
@@ -114,17 +120,17 @@ export class RawSeqClient {
   /** Yields the stable number whenever it rises above `after`. One stream could watch many counters of an owner. */
   async *watch(counter, after = 0n) {
     let cursor = after;
-    for (let tries = 1; ; tries++) {
+    for (let attempt = 1; ; attempt++) {
       try {
         for await (const stable of this.#watchOwner(counter, cursor)) {
           if (stable <= cursor) continue;
-          [cursor, tries] = [stable, 1];
+          [cursor, attempt] = [stable, 1];
           yield cursor;
         }
       } catch (error) {
         if (!RETRYABLE.has(error.code)) throw error;
       }
-      await this.#pause(tries, 0, Infinity);
+      await this.#backOff(attempt, 0, Infinity);
     }
   }
 
@@ -136,15 +142,15 @@ export class RawSeqClient {
   async *#watchOwner(counter, after) {
     // This makes progress even if owners change too often for any of them to know the stable number.
     yield await this.stable(counter, after);
-    const { address } = await this.#onOwner(counter, 'Stable', {});
-    const stream = this.#clientOf(address, 'SeqService').Watch();
-    const silence = setTimeout(() => stream.cancel(), SILENCE_MAX_MS);
-    // The loop below gets every error but the one that follows our own final cancel().
-    stream.on('error', () => clearTimeout(silence));
+    const { address } = await this.#callOwner(counter, 'Stable', {});
+    const stream = this.#clientOf(address, 'SeqService').Watch(this.#headers());
+    const heartbeatTimer = setTimeout(() => stream.cancel(), HEARTBEAT_TIMEOUT_MS);
+    // The loop below receives all errors except the one caused by the final cancel().
+    stream.on('error', () => clearTimeout(heartbeatTimer));
     stream.write({ add: [{ ...fieldOf(counter), watchId: 1, after: `${after}` }] });
     try {
       for await (const { events } of stream) {
-        silence.refresh();
+        heartbeatTimer.refresh();
         for (const { stable, error } of events) {
           if (error) throw new SeqsvrError(error, true);
           if (stable !== undefined) yield BigInt(stable);
@@ -153,113 +159,122 @@ export class RawSeqClient {
     } catch (error) {
       throw error instanceof SeqsvrError ? error : this.#errorOf(error, address);
     } finally {
-      clearTimeout(silence);
+      clearTimeout(heartbeatTimer);
       stream.cancel();
     }
   }
 
-  async #nextGroup(address, { uids, group, answers, deadline }) {
+  async #nextGroup(address, { uids, group, results, deadline }) {
     for (let from = 0; from < group.length; from += UIDS_PER_REQUEST_MAX) {
-      const part = group.slice(from, from + UIDS_PER_REQUEST_MAX);
+      const batch = group.slice(from, from + UIDS_PER_REQUEST_MAX);
       try {
-        const { items } = await this.#call(address, 'SeqService', 'NextMany', { uids: part.map((place) => `${uids[place]}`) }, deadline);
-        for (const [at, place] of part.entries()) answers[place] = items[at].error ? new SeqsvrError(items[at].error, true) : BigInt(items[at].seq);
+        const { items } = await this.#call(address, 'SeqService', 'NextMany', { uids: batch.map((index) => `${uids[index]}`) }, deadline);
+        for (const [offset, index] of batch.entries())
+          results[index] = items[offset].error ? new SeqsvrError(items[offset].error, true) : BigInt(items[offset].seq);
       } catch (error) {
-        for (const place of part) answers[place] = moreTelling(answers[place], error);
+        for (const index of batch) results[index] = moreUsefulError(results[index], error);
       }
     }
   }
 
-  async #byOwner(uids, places, deadline) {
-    const table = this.#table ?? (await this.#learn(deadline));
+  async #groupByOwner(uids, indexes, deadline) {
+    const table = this.#table ?? (await this.#fetchTable(deadline));
     const groups = new Map();
-    for (const place of places) {
-      const address = ownerOf(table, uids[place]) ?? anyAlloc(table);
+    for (const index of indexes) {
+      const address = ownerOf(table, uids[index]) ?? anyAlloc(table);
       if (!groups.has(address)) groups.set(address, []);
-      groups.get(address).push(place);
+      groups.get(address).push(index);
     }
     return groups;
   }
 
-  /** One call to the counter's owner: follows redirects at once, waits before it asks again, learns the table anew. */
-  async #onOwner(counter, method, fields) {
+  /** Calls the counter's owner. Follows redirects at once. After other retryable errors it backs off and fetches the table again. */
+  async #callOwner(counter, method, fields) {
     const request = { ...fieldOf(counter), ...fields };
     const deadline = Date.now() + this.#timeoutMs;
     let redirect;
-    let last;
-    for (let tries = 0, hops = 0; ; ) {
+    let lastError;
+    for (let attempt = 0, redirectCount = 0; ; ) {
       try {
-        const table = this.#table ?? (await this.#learn(deadline));
+        const table = this.#table ?? (await this.#fetchTable(deadline));
         // The server hashes a key, so any AllocSvr can say who owns it.
         const address = redirect ?? (isKey(counter) ? undefined : ownerOf(table, counter)) ?? anyAlloc(table);
         return { ...(await this.#call(address, 'SeqService', method, request, deadline)), address };
       } catch (error) {
         if (!RETRYABLE.has(error.code)) throw error;
-        last = moreTelling(last, error);
-        if (Date.now() >= deadline) throw last;
+        lastError = moreUsefulError(lastError, error);
+        if (Date.now() >= deadline) throw lastError;
         redirect = error.redirectAddress || undefined;
-        if (redirect !== undefined && hops++ < HOPS_MAX) {
+        if (redirect !== undefined && redirectCount++ < REDIRECTS_MAX) {
           this.counts.redirectsFollowed++;
           continue;
         }
         redirect = undefined;
-        hops = 0;
-        await this.#pause(++tries, error.retryAfterMs, deadline);
-        // The owner may be gone: whoever is left knows the newest table.
+        redirectCount = 0;
+        await this.#backOff(++attempt, error.retryAfterMs, deadline);
+        // The owner may be down, so fetch the newest table from another node.
         if (error.code !== 'RESOURCE_EXHAUSTED') this.#table = undefined;
       }
     }
   }
 
-  async #pause(tries, adviceMs, deadline) {
+  async #backOff(attempt, retryAfterMs, deadline) {
     this.counts.retries++;
-    const [least, most] = BACKOFF_MS;
-    const backoffMs = Math.random() * Math.min(most, least * 2 ** tries);
-    await sleep(Math.max(0, Math.min(Math.max(backoffMs, adviceMs), deadline - Date.now())));
+    const backoffMs = Math.random() * Math.min(BACKOFF_MAX_MS, BACKOFF_BASE_MS * 2 ** attempt);
+    await sleep(Math.max(0, Math.min(Math.max(backoffMs, retryAfterMs), deadline - Date.now())));
   }
 
-  /** Asks seeds, then everybody whom tables named, for the newest table, and returns it. Throws the last error when nobody has one. */
-  async #learn(deadline) {
-    let last;
+  /** Fetches the routing table from the seeds, then from the nodes of earlier tables. Throws if no node has one. */
+  async #fetchTable(deadline) {
+    let lastError;
     for (const address of this.#seeds) {
       try {
         const { routing } = await this.#call(address, 'RouteService', 'GetRoute', {}, deadline);
         if (routing) return this.#table ?? routing;
       } catch (error) {
-        last = moreTelling(last, error);
+        lastError = moreUsefulError(lastError, error);
       }
     }
-    throw last ?? new SeqsvrError({ code: 'UNAVAILABLE', definite: true, message: 'no seed has a routing table' });
+    throw lastError ?? new SeqsvrError({ code: 'UNAVAILABLE', definite: true, message: 'no seed has a routing table' });
   }
 
-  /** A table that is not newer than ours is dropped: it never goes back. */
-  #absorb(table) {
+  /** Caches a table unless the cached one is at least as new. */
+  #updateTable(table) {
     if (this.#table !== undefined && !isNewer(table.version, this.#table.version)) return;
     this.#table = table;
-    this.counts.tablesLearned++;
-    const learned = [...table.allocs, ...table.stores].map(({ address }) => address);
-    this.#seeds = [...new Set([...this.#seeds, ...learned])];
+    // A restore gives the cluster a new id. Release 0.1.0 sends none.
+    if (table.clusterId) this.#clusterId = table.clusterId;
+    this.counts.tablesReceived++;
+    const addresses = [...table.allocs, ...table.stores].map(({ address }) => address);
+    this.#seeds = [...new Set([...this.#seeds, ...addresses])];
   }
 
   #call(address, service, method, request, deadline) {
     const client = this.#clientOf(address, service);
-    const options = { deadline: Math.min(deadline, Date.now() + TRY_TIMEOUT_MS) };
+    const options = { deadline: Math.min(deadline, Date.now() + ATTEMPT_TIMEOUT_MS) };
     const routingVersion = this.#table?.version;
     return new Promise((resolve, reject) => {
-      client[method]({ ...request, routingVersion }, new Metadata(), options, (error, response) => {
+      client[method]({ ...request, routingVersion }, this.#headers(), options, (error, response) => {
         if (error) return reject(this.#errorOf(error, address));
-        if (response.routing) this.#absorb(response.routing);
-        // What changed since our table. A client that is in no hurry forgets its own and asks for a whole one.
+        if (response.routing) this.#updateTable(response.routing);
+        // This client does not apply deltas. It drops its table, and the next call fetches a whole one.
         else if (response.routingDelta) this.#table = undefined;
         return resolve(response);
       });
     });
   }
 
+  /** Names the cluster, so that a node of another cluster at a known address rejects the call. */
+  #headers() {
+    const headers = new Metadata();
+    if (this.#clusterId !== undefined) headers.set('seqsvr-cluster', this.#clusterId);
+    return headers;
+  }
+
   #errorOf({ code, details, metadata }, address) {
-    const [packed] = metadata?.get('seqsvr-error-bin') ?? [];
-    if (packed) return new SeqsvrError(this.#protos['seqsvr.v1.ErrorDetail'].deserialize(packed), true);
-    // From gRPC itself, or from something in between: nobody knows what was done.
+    const [detail] = metadata?.get('seqsvr-error-bin') ?? [];
+    if (detail) return new SeqsvrError(this.#protos['seqsvr.v1.ErrorDetail'].deserialize(detail), true);
+    // The error comes from gRPC or a proxy, so the call may have taken effect.
     const name =
       { [status.DEADLINE_EXCEEDED]: 'TIMEOUT', [status.INVALID_ARGUMENT]: 'INVALID_ARGUMENT', [status.UNIMPLEMENTED]: 'PROTOCOL' }[code] ??
       'UNAVAILABLE';
@@ -271,9 +286,9 @@ export class RawSeqClient {
     const known = this.#clients.get(key);
     if (known !== undefined) return known;
     const Client = loadPackageDefinition(this.#protos).seqsvr.v1[service];
-    const made = new Client(address, credentials.createInsecure());
-    this.#clients.set(key, made);
-    return made;
+    const client = new Client(address, credentials.createInsecure());
+    this.#clients.set(key, client);
+    return client;
   }
 }
 
@@ -288,19 +303,19 @@ function fieldOf(counter) {
   throw new SeqsvrError({ code: 'INVALID_ARGUMENT', definite: true, message: 'a key must be well-formed Unicode' });
 }
 
-/** Measures ms by the clock that shows more, because the monotonic one stops while a machine is suspended. */
+/** Returns the larger elapsed time of two clocks, because the monotonic clock stops while a machine is suspended. */
 function stopwatch() {
   const [monotonicMs, wallMs] = [performance.now(), Date.now()];
   return () => Math.max(performance.now() - monotonicMs, Date.now() - wallMs);
 }
 
-/** Section = (uid - first uid) / uids per section; the runs say whose it is, side by side from section 0 on. Undefined: nobody has it now. */
+/** Returns the address of the uid's owner, or undefined if it has none. `runs` are consecutive ranges of sections, starting at section 0. */
 function ownerOf({ geometry, runs, allocs }, uid) {
   const section = (BigInt(uid) - BigInt(geometry.firstUid)) / BigInt(geometry.uidsPerSection);
   let end = 0n;
   for (const { sectionCount, alloc } of runs) {
     end += BigInt(sectionCount);
-    // `alloc` is 1 + its place in the list; 0: nobody.
+    // `alloc` is a 1-based index into `allocs`, and 0 means no owner.
     if (section < end) return allocs[alloc - 1]?.address;
   }
   return undefined;
@@ -311,7 +326,7 @@ function anyAlloc({ allocs }) {
   return allocs[Math.floor(Math.random() * allocs.length)].address;
 }
 
-/** By generation, then by value: a restored cluster is newer than the old one. */
+/** Compares the generation first, so that a restored cluster is newer than the old one. */
 function isNewer(one, other) {
   const [a, b] = [one, other].map(({ generation, value }) => [BigInt(generation), BigInt(value)]);
   return a[0] === b[0] ? a[1] > b[1] : a[0] > b[0];
