@@ -34,6 +34,8 @@ export interface SetMap {
 }
 
 export const NO_SETS: SetMap = { version: 0, home: '', sets: [] };
+/** The cluster level from which entries are confirmed and can pass to a successor. */
+export const LINK_LEVEL = 3;
 const SETS_MAX = 1_000;
 export const SEEDS_MAX = 16;
 /** Maximum predecessor clusters remembered. A client that missed more restores treats the cluster as foreign. */
@@ -57,12 +59,16 @@ export function parseSetMap({ version, home, sets }: SetMap): SetMap {
   return { version, home, sets: sorted };
 }
 
-/** Throws INVALID_ARGUMENT if a set was removed or moved, or the home set changed, because clients cache the map. */
+/**
+ * Throws INVALID_ARGUMENT if a set was removed or moved, or the home set changed, because clients cache the map. A
+ * cluster id may change only to a successor, whose entry lists the old id.
+ */
 export function checkSetChange(before: SetMap, after: SetMap): void {
   for (const { name, firstUid, lastUid, clusterId } of before.sets) {
     const same = after.sets.find((set) => set.name === name);
     if (same === undefined) throw invalid(`set ${name} must stay in the map`);
-    if (same.firstUid !== firstUid || same.lastUid !== lastUid || same.clusterId !== clusterId)
+    const isSameCluster = same.clusterId === clusterId || same.formerClusterIds?.includes(clusterId) === true;
+    if (same.firstUid !== firstUid || same.lastUid !== lastUid || !isSameCluster)
       throw invalid(`set ${name} is ${firstUid}..${lastUid} of cluster ${clusterId} and must stay so`);
   }
   if (before.version > 0 && after.home !== before.home) throw invalid(`the home set is ${before.home} and must stay so, got ${show(after.home)}`);

@@ -114,7 +114,17 @@ const LEADER = { name: 'text', id: 'number', term: 'uint64', address: 'text' };
 const SET_MAP = {
   version: 'uint64',
   home: 'text',
-  sets: [{ name: 'text', firstUid: 'uint64', lastUid: 'uint64', seeds: ['text'], clusterId: 'text' }],
+  sets: [
+    {
+      name: 'text',
+      firstUid: 'uint64',
+      lastUid: 'uint64',
+      seeds: ['text'],
+      clusterId: 'text',
+      isConfirmed: 'boolean?',
+      'formerClusterIds?': ['text'],
+    },
+  ],
 } as const;
 const CONTEXT = {
   name: 'text',
@@ -159,6 +169,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     clusterId: 'text',
     health: 'text',
     problems: ['text'],
+    setProblems: [{ set: 'text', problem: 'text', isUnsafe: 'boolean' }],
     alarmCount: 'number',
     routingVersion: VERSION,
     nodes: [NODE],

@@ -155,6 +155,12 @@ export class TestCluster {
     writeFileSync(this.configOf(name), JSON.stringify(edit(config), undefined, 2));
   }
 
+  /** Gives a stopped AllocSvr another address, such as that of a node of a lost cluster. */
+  moveAlloc(name: string, address: string): void {
+    this.editConfig(name, (config) => ({ ...config, listen: address }));
+    this.#addresses.set(name, address);
+  }
+
   isRunning(name: string): boolean {
     return this.#node(name).isRunning;
   }

@@ -26,8 +26,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   mutant('restore-in-the-old-cluster', {
     rule: 'section 5: a restored cluster has an id of its own',
     file: 'store/snapshot/restart-state.ts',
-    from: '{ ...cluster, clusterId, sets:',
-    to: '{ ...cluster, sets:',
+    from: '{ ...cluster, clusterId, sets,',
+    to: '{ ...cluster, sets,',
     test: ['store/snapshot/restart-state.test.ts', 'is that of another cluster'],
   }),
   mutant('recovery-keeps-runs', {
@@ -241,7 +241,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   mutant('set-map-without-compare', {
     rule: 'rule 1: the set map changes by compare-and-set',
     file: 'store/state/state-machine.ts',
-    from: 'if (!isCopy && (basedOn !== before.version || sets.version !== basedOn + 1))',
+    from: 'if (!isCopy && (basedOn !== before.version || !isNextVersion))',
     to: 'if (false)',
     test: ['store/state/settings.test.ts', 'changes by compare-and-set in the home set'],
   }),

@@ -10,12 +10,16 @@ import { showVersion } from '../../model/version.js';
 import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
 import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { type ClusterView, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
+import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
 import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type Column, type Format, numberText, type Output, print, renderTable } from '../output.js';
 import { reasonFor, withSession } from '../session.js';
+import { findSetProblems, type SetProblem } from '../sets/plan.js';
+import { fetchSetReport, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
+import { StoreFinder } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
@@ -97,11 +101,52 @@ export async function clusterVersion(args: ConnectionArgs, output: Output): Prom
   return versions.isSkewed ? EXIT.unhealthy : EXIT.ok;
 }
 
-/** `seqctl cluster status`. Exits with 0 if healthy, 4 if degraded, and 3 if unavailable or unknown. */
+/**
+ * `seqctl cluster status`. Exits with 0 if healthy, 4 if degraded, and 3 if unavailable or unknown. Sets share nothing,
+ * so a problem of the set map makes this set degraded only if numbers can repeat.
+ */
 async function clusterStatus(args: ConnectionArgs, output: Output): Promise<number> {
-  const view = viewOf(await inspect(args));
+  const leftMs = budgetOf(args.timeoutMs, systemClock);
+  const view = await withPool(args, async (pool) => {
+    const options = { pool, clock: systemClock };
+    const inspection = requireAccess(await inspectCluster(args.endpoints, { ...options, timeoutMs: leftMs() }));
+    const own = viewOf(inspection);
+    const leader = own.nodes.find(({ state }) => state === 'leader')?.address;
+    if (leader === undefined) return withSetProblems(own, []);
+    const finder = new StoreFinder({ ...options, endpoints: [leader], timeoutMs: Math.min(leftMs(), 2 * SET_LIMIT_MS) });
+    return withSetProblems(own, await checkSets(finder, leader));
+  });
   print(output, args.output, { kind: 'ClusterStatus', body: view, table: tableOf(view, args.output) });
   return exitOfHealth(view.health);
+}
+
+interface StatusView extends ClusterView {
+  /** The differences between this set's copy of the set map and the sets that it names. */
+  readonly setProblems: readonly SetProblem[];
+}
+
+async function checkSets(finder: StoreFinder, leader: string): Promise<SetProblem[]> {
+  try {
+    // One call settles it for a cluster without a map, even if some of its stores hang.
+    const { sets } = await finder.callAt(leader, (channel, options) => channel.call(Placement.getSets, {}, options));
+    if (!sets?.version) return [];
+    const own = await fetchSetReport(finder);
+    return findSetProblems(own, await surveySets(finder, own.map.sets));
+  } catch (error) {
+    if (!SeqError.is(error)) throw error;
+    return [{ set: '', problem: `the set map cannot be checked: ${error.message}`, isUnsafe: false }];
+  }
+}
+
+function withSetProblems(view: ClusterView, setProblems: readonly SetProblem[]): StatusView {
+  const unsafe = setProblems.filter(({ isUnsafe }) => isUnsafe);
+  const set = (unsafe[0] ?? setProblems[0])?.set;
+  const step = set
+    ? { command: `seqctl set add ${set} --seeds HOST:PORT`, why: `if set ${set} runs and is the right cluster, to link it again` }
+    : undefined;
+  if (unsafe.length === 0) return { ...view, next: view.next ?? step, setProblems };
+  const problems = [...view.problems, ...unsafe.map(({ problem }) => problem)];
+  return { ...view, health: view.health === 'healthy' ? 'degraded' : view.health, problems, next: step, setProblems };
 }
 
 /** Queries every node. Throws UNAVAILABLE, or the node's error if the caller lacks permission. */
@@ -112,10 +157,11 @@ export async function inspect(args: ConnectionArgs): Promise<Inspection> {
   });
 }
 
-function tableOf(view: ClusterView, format: Format): string {
+function tableOf(view: StatusView, format: Format): string {
   const head = `cluster ${view.clusterId} is ${view.health}, routing version ${showVersion(view.routingVersion)}\n`;
   const alarms = view.alarmCount === 0 ? [] : [`alarms: ${view.alarmCount}; 'seqctl alarm list' shows them`];
-  const problems = [...view.problems, ...alarms].map((problem) => `  ${problem}\n`).join('');
+  const notices = view.setProblems.filter(({ isUnsafe }) => !isUnsafe).map(({ problem }) => problem);
+  const problems = [...view.problems, ...notices, ...alarms].map((problem) => `  ${problem}\n`).join('');
   const next = view.next === undefined ? '' : `\nnext, ${view.next.why}:\n  ${view.next.command}\n`;
   return `${head}${problems}\n${renderTable(COLUMNS, view.nodes, format)}${next}`;
 }

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { parse, stringify } from 'yaml';
 import { type Clock, systemClock } from '../../base/clock.js';
-import { optional, SeqError } from '../../base/errors.js';
+import { optional, SeqError, show } from '../../base/errors.js';
 import { type Random, systemRandom } from '../../base/random.js';
 import { examineConfig, configError, parseConfig, type StoreConfig } from '../../config/config.js';
 import { type ConfigKey, keysOf } from '../../config/keys.js';
@@ -11,7 +11,7 @@ import type { TlsFiles } from '../../config/tls.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isLoopback, splitAddress } from '../../model/address.js';
 import type { Geometry } from '../../model/geometry.js';
-import { parseName } from '../../model/ids.js';
+import { parseName, parseUid } from '../../model/ids.js';
 import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { KeyedCertificate } from '../cert/x509.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
@@ -66,6 +66,11 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           describe: 'Parent of the data directories of the nodes',
           requiresArg: true,
         })
+        .option('new-set', {
+          type: 'string',
+          describe: "Uids as FIRST..LAST of a set that 'set add' will join to another; it gets no key slots",
+          requiresArg: true,
+        })
         .option('tls', {
           type: 'boolean',
           default: false,
@@ -86,6 +91,7 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           stores: parseNamed('--peers', args.peers),
           allocs: args.allocs === undefined ? [] : parseNamed('--allocs', args.allocs),
           dataRoot: args.data.replace(/\/+$/, ''),
+          newSet: args['new-set'] === undefined ? undefined : parseUidRange(args['new-set']),
           insecure: args.insecure,
           hasAdminPorts: args['admin-ports'],
           isTls: args.tls,
@@ -170,6 +176,8 @@ export interface InitOptions {
   readonly clusterId: string;
   /** The parent of the data directories, which are named after the nodes. */
   readonly dataRoot: string;
+  /** The uids of a set that will join another. Absent: the default uids, with key slots. */
+  readonly newSet?: Pick<Geometry, 'firstUid' | 'lastUid'> | undefined;
   /** Allow non-loopback addresses without TLS. */
   readonly insecure: boolean;
   /** Defaults to true. */
@@ -199,6 +207,13 @@ export function parseNamed(flag: string, text: string): NamedAddress[] {
   });
 }
 
+/** Parses `FIRST..LAST`. Throws INVALID_ARGUMENT. */
+function parseUidRange(text: string): InitOptions['newSet'] {
+  const [, first, last] = /^(\d+)\.\.(\d+)$/.exec(text) ?? [];
+  if (first === undefined || last === undefined) throw invalid(`--new-set must be FIRST..LAST, such as 4294967296..8589934591, got ${show(text)}`);
+  return { firstUid: parseUid(first), lastUid: parseUid(last) };
+}
+
 /** Generates the config files of a new cluster and validates them as a node would. Throws INVALID_ARGUMENT. */
 export function initFiles(options: InitOptions): InitFile[] {
   const { stores } = options;
@@ -216,7 +231,9 @@ export function initFiles(options: InitOptions): InitFile[] {
   const addresses = [...members.flatMap(({ address, peerAddress }) => [address, peerAddress]), ...allocs.map(({ address }) => address)];
   rejectDuplicates('address', addresses);
   requireProtection(addresses, options);
-  const { tlsRoot, insecure, hasAdminPorts = true } = options;
+  const { tlsRoot, insecure, hasAdminPorts = true, newSet } = options;
+  // Without slots, no restore of an old snapshot can make the set serve keys.
+  const joining = newSet && { geometry: { firstUid: String(newSet.firstUid), lastUid: String(newSet.lastUid) }, keySlots: 0 };
   const taken = new Set(addresses);
   const fileOf = (role: InitFile['role'], { name, address }: NamedAddress, settings: object): InitFile => {
     const admin = hasAdminPorts ? claimAdminAddress(address, taken) : undefined;
@@ -235,7 +252,7 @@ export function initFiles(options: InitOptions): InitFile[] {
     return { name, role, address, admin, text };
   };
   return [
-    ...members.map((member) => fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members })),
+    ...members.map((member) => fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members, ...joining })),
     ...allocs.map((alloc) => fileOf('alloc', alloc, { advertise: alloc.address, stores: stores.map(({ address }) => address) })),
   ];
 }

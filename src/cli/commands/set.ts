@@ -1,26 +1,24 @@
-import { SeqError } from '../../base/errors.js';
+import { SeqError, show } from '../../base/errors.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { splitAddress } from '../../model/address.js';
 import { parseName } from '../../model/ids.js';
-import { checkSetChange, parseSetMap, type SetEntry, type SetMap } from '../../model/sets.js';
-import { setMapToWire } from '../../rpc/codec/model.js';
+import { keySetOf, type SetEntry, type SetMap } from '../../model/sets.js';
+import { setMapFromWire, setMapToWire } from '../../rpc/codec/model.js';
 import { type KeySections, PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
 import { type Column, print, renderTable } from '../output.js';
 import { fetchArbiter, fetchSections, fetchSetMap, reasonFor, withSession } from '../session.js';
-import { bestOf, type StoreFinder } from '../store-finder.js';
+import { isSameMap, planSetAdd, type SetAddInput, type SetChange } from '../sets/plan.js';
+import { fetchSetReport, forEachSet, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
+import type { StoreFinder } from '../store-finder.js';
 import { confirm, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
 
-/** The timeout for each set, so that an unreachable set does not use up the time of the others. */
-const SET_LIMIT_MS = 3_000;
-/** How many sets receive the map concurrently. */
-const COPIES_AT_ONCE = 16;
 /** How often to try when the map is changed concurrently. */
 const ATTEMPTS_MAX = 3;
-/** The maximum number of seed addresses recorded for the home set. */
-const SEEDS_MAX = 16;
+/** The share of the remaining time that asking the other sets may take. */
+const SURVEY_SHARE = 1 / 3;
 
 /** Generous, because `set add` contacts every set. */
 const ADD_TIMEOUT_DEFAULT = '30s';
@@ -39,14 +37,14 @@ export function setCommand(streams: Streams, choose: Choose): Command {
       )
       .command(
         'add <name>',
-        'Add a running set to the set map; run it again to finish a partial add',
+        'Add a running set to the set map, change its seeds, or link it again after a restore',
         (leaf) =>
           asLeaf(leaf)
-            .positional('name', { type: 'string', demandOption: true, describe: 'Name for the new set' })
+            .positional('name', { type: 'string', demandOption: true, describe: 'Name of the set in the map' })
             .option('seeds', {
               type: 'string',
               demandOption: true,
-              describe: 'Comma-separated host:port of some nodes of the new set',
+              describe: 'Comma-separated host:port of some nodes of the set',
               requiresArg: true,
             })
             .option('home', {
@@ -60,14 +58,20 @@ export function setCommand(streams: Streams, choose: Choose): Command {
               default: false,
               describe: 'Add a set that may have counted keys; they continue from their counters in the home set',
             })
+            .option('replaces', {
+              type: 'string',
+              describe: 'Cluster ID in the map to replace, if the new cluster cannot prove that it was restored from it',
+              requiresArg: true,
+            })
             .options({ 'dry-run': DRY_RUN, yes: YES, reason: REASON })
             .example('$0 set add west --seeds 10.0.1.1:7071,10.0.1.2:7071', 'Add a set; its uids must not overlap those of other sets')
-            .example('$0 set add west --seeds 10.0.1.1:7071 --dry-run', 'Preview the new set map'),
+            .example('$0 set add west --seeds 10.0.1.1:7071 --dry-run', 'Preview the new set map')
+            .example('$0 set add main --seeds 10.0.2.1:7071 --endpoints 10.0.1.1:7071', 'Link the home set after a restore at new addresses'),
         (args) =>
           choose(async () => {
             const how = { isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason, abandonsKeys: args['abandon-keys'] };
             const options = { ...parseConnection(args, ADD_TIMEOUT_DEFAULT), name: args.name, seeds: args.seeds, home: args.home };
-            return setAdd({ ...options, ...how }, streams);
+            return setAdd({ ...options, ...how, replaces: args.replaces }, streams);
           }),
       )
       .example('$0 set list -o json', 'List sets as JSON (64-bit values are strings)'),
@@ -96,12 +100,13 @@ export function tableOf(map: SetMap): string {
   return head + renderTable(SET_COLUMNS, map.sets);
 }
 
-interface SetAddArgs extends ConnectionArgs {
+export interface SetAddArgs extends ConnectionArgs {
   readonly name: string;
   /** Comma-separated `host:port` of nodes of the new set. */
   readonly seeds: string;
   /** The name for the home set if there is no map yet. */
   readonly home: string;
+  readonly replaces?: string | undefined;
   readonly abandonsKeys: boolean;
   readonly isDryRun: boolean;
   readonly isConfirmed: boolean;
@@ -122,36 +127,48 @@ const COPY_COLUMNS: readonly Column<CopyRow>[] = [
   { title: 'WHY', cell: ({ error }) => error },
 ];
 
-/**
- * `seqctl set add NAME --seeds ...` identifies the new set, commits the map in the home set and copies it to every
- * other set. Exits with 4 if a copy failed. Clients still learn of the new set from other sets, and repeating the
- * command completes the copies.
- */
 function setAdd(args: SetAddArgs, streams: Streams): Promise<number> {
-  const name = parseName(args.name, 'NAME');
-  const home = parseName(args.home, '--home');
-  const seeds = parseSeeds(args.seeds);
-  return withSession(args, streams, async (session) => {
-    const { finder } = session;
-    const added = await entryOf(finder.elsewhere(seeds, finder.leftMs), { name, seeds });
-    const homeFinder = await findHome(finder);
-    for (let attempt = 1; ; attempt += 1) {
-      const change = await planChange(homeFinder, { added, home, endpoints: args.endpoints });
-      refuseForeign(await fetchSetMap(finder.elsewhere(seeds, SET_LIMIT_MS)), { added, homeId: homeIdOf(change.map) });
-      const addedFinder = finder.elsewhere(seeds, finder.leftMs);
-      const retiresKeys = change.type === 'commit' && name !== change.map.home && (await checkKeys({ addedFinder, homeFinder }, args));
-      if (args.isDryRun) return printResult(streams, args, { map: change.map, copies: [] });
-      if (change.type === 'commit') {
-        if (!args.isConfirmed) streams.output.talk(tableOf(change.map).trimEnd());
-        const consequence = `set ${name} gets uids ${added.firstUid}..${added.lastUid}: ranges never move, so this cannot be taken back`;
-        await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
-        // Retire BEFORE the map names the set, so that two sets of one map never serve keys, even if a copy fails.
-        if (retiresKeys) await retireKeys(addedFinder, reasonFor(`keys belong to set ${change.map.home}`, args.reason));
-        if (!(await tryCommit(homeFinder, change.map, { attempt, reason: reasonFor(`add set ${name}`, args.reason) }))) continue;
-      }
-      return printResult(streams, args, { map: change.map, copies: await copyToAll(finder, change.map) });
-    }
-  });
+  // Reject bad arguments before connecting.
+  parseSetAdd(args);
+  return withSession(args, streams, ({ finder }) => addSet(finder, args, streams));
+}
+
+/**
+ * `seqctl set add NAME --seeds ...` identifies the set, commits the map in the home set and copies it to every other
+ * set. Exits with 4 if a copy failed. Clients still learn of the change from other sets, and repeating the command
+ * completes the copies.
+ */
+export async function addSet(finder: StoreFinder, args: SetAddArgs, streams: Streams): Promise<number> {
+  const request = parseSetAdd(args);
+  const { name } = request;
+  const addedFinder = finder.elsewhere(request.seeds, finder.leftMs);
+  for (let attempt = 1; ; attempt += 1) {
+    const { input, homeFinder } = await survey({ finder, addedFinder }, request);
+    const change = planSetAdd(input);
+    const { map, known } = change;
+    const retiresKeys = input.added.servesKeys && name !== map.home;
+    // A set that is in the map has no keys of its own to lose, so nothing may delay retiring its slots.
+    if (retiresKeys && known === undefined) await checkKeys({ addedFinder, homeFinder }, args);
+    if (args.isDryRun) return printResult(streams, args, { map, copies: [] });
+    await confirmChange(change, input, { args, streams });
+    // Retire BEFORE the map names the set, so that two sets of one map never serve keys, even if a copy fails.
+    if (retiresKeys) await retireKeys(addedFinder, reasonFor(`keys belong to set ${map.home}`, args.reason));
+    const commit = { basedOn: input.home.map.version, attempt, reason: reasonFor(`add set ${name}`, args.reason) };
+    if (change.type === 'commit' && !(await tryCommit(homeFinder, map, commit))) continue;
+    const copies = await forEachSet(map.sets, (set) => copyTo(finder, map, set));
+    const exitCode = printResult(streams, args, { map, copies });
+    for (const notice of noticesOf(change, input)) streams.output.talk(notice);
+    return exitCode;
+  }
+}
+
+type SetAddRequest = Pick<SetAddInput, 'name' | 'seeds' | 'homeName' | 'replaces'>;
+
+/** Throws INVALID_ARGUMENT. */
+function parseSetAdd({ name, home, seeds, replaces }: SetAddArgs): SetAddRequest {
+  if (replaces !== undefined && !/^[0-9a-f]{32}$/.test(replaces))
+    throw new SeqError('INVALID_ARGUMENT', `--replaces must be a cluster ID of 32 hex digits, got ${show(replaces)}`);
+  return { name: parseName(name, 'NAME'), homeName: parseName(home, '--home'), seeds: parseSeeds(seeds), replaces };
 }
 
 /** Parses a comma-separated list of `host:port`. Throws INVALID_ARGUMENT. */
@@ -163,46 +180,62 @@ function parseSeeds(text: string): readonly string[] {
   return [...new Set(seeds)];
 }
 
-/** Fetches a set's cluster ID and uid range. Throws UNAVAILABLE if none of its stores is a member yet. */
-async function entryOf(finder: StoreFinder, { name, seeds }: { readonly name: string; readonly seeds: readonly string[] }): Promise<SetEntry> {
-  const best = bestOf(await finder.search());
-  const geometry = best?.store.geometry;
-  if (best === undefined || geometry === undefined)
-    throw new SeqError('UNAVAILABLE', `no store of set ${name} at ${seeds.join(', ')} is a member of a cluster yet`, { definite: true });
-  return { name, firstUid: geometry.firstUid, lastUid: geometry.lastUid, seeds, clusterId: best.status.clusterId };
+/** Asks the named set, the contacted set, the home set, and then every set that one of them knows. */
+async function survey(
+  { finder, addedFinder }: { readonly finder: StoreFinder; readonly addedFinder: StoreFinder },
+  request: SetAddRequest,
+): Promise<{ readonly input: SetAddInput; readonly homeFinder: StoreFinder }> {
+  const added = await fetchSetReport(addedFinder);
+  const contacted = await fetchSetReport(finder);
+  const homeEntry = keySetOf(contacted.map);
+  let homeFinder = finder;
+  if (homeEntry !== undefined && homeEntry.firstUid !== contacted.firstUid)
+    homeFinder = homeEntry.name === request.name ? addedFinder : finder.elsewhere(homeEntry.seeds, finder.leftMs);
+  const home = homeFinder === finder ? contacted : await fetchSetReport(homeFinder);
+  const entries = [added, contacted, home].flatMap(({ map }) => map.sets);
+  const distinct = new Map(entries.map((entry) => [`${entry.name} ${entry.seeds.join(',')}`, entry]));
+  const answers = await surveySets(finder.elsewhere([], finder.leftMs * SURVEY_SHARE), [...distinct.values()]);
+  return { input: { ...request, added, contacted, home, answers }, homeFinder };
 }
 
-/** Finds the set that owns the map. This is the contacted set unless its map names another. */
-async function findHome(finder: StoreFinder): Promise<StoreFinder> {
-  const { home, sets } = await fetchSetMap(finder);
-  const entry = sets.find(({ name }) => name === home);
-  const asked = bestOf(await finder.search())?.status.clusterId;
-  return entry === undefined || entry.clusterId === asked ? finder : finder.elsewhere(entry.seeds, finder.leftMs);
+/** Asks the operator, unless the change only completes or confirms what the map already says. */
+async function confirmChange(
+  { map, known }: SetChange,
+  { name, seeds, added, replaces }: SetAddInput,
+  { args, streams }: { readonly args: SetAddArgs; readonly streams: Streams },
+): Promise<void> {
+  const hasSameSeeds = known?.seeds.length === seeds.length && seeds.every((seed) => known.seeds.includes(seed));
+  if (hasSameSeeds && replaces === undefined) return;
+  let consequence = `set ${name} gets uids ${added.firstUid}..${added.lastUid}: ranges never move, so this cannot be taken back`;
+  if (known !== undefined) consequence = `clients will look for set ${name} at ${seeds.join(', ')}`;
+  if (replaces !== undefined) consequence = `cluster ${replaces} is replaced: numbers repeat unless every counter is above all that it handed out`;
+  if (!args.isConfirmed) streams.output.talk(tableOf(map).trimEnd());
+  await confirm({ consequence, word: name, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
 }
 
-async function planChange(
-  homeFinder: StoreFinder,
-  { added, home, endpoints }: { readonly added: SetEntry; readonly home: string; readonly endpoints: readonly string[] },
-): Promise<SetChange> {
-  const before = await fetchSetMap(homeFinder);
-  const stores = (await homeFinder.search()).flatMap(({ store }) => store.members.map(({ address }) => address));
-  const seeds = [...new Set(stores.length > 0 ? stores : endpoints)].slice(0, SEEDS_MAX);
-  return planSetAdd(before, { added, home: await entryOf(homeFinder, { name: home, seeds }) });
+function noticesOf({ type, map, known }: SetChange, { name, added, answers }: SetAddInput): string[] {
+  const members = [...(known === undefined ? [] : [{ entry: known, report: added }]), ...answers];
+  const keyed = members.filter(({ entry, report }) => {
+    return entry.name !== map.home && report?.servesKeys && map.sets.some(({ clusterId }) => clusterId === report.clusterId);
+  });
+  const notices = [...new Set(keyed.map(({ entry }) => entry.name))].map(
+    (set) => `set ${set} had key slots again: if it has served a key since its restore, advance that key in the home set above those numbers`,
+  );
+  if (type === 'commit')
+    notices.push(`save a new snapshot of every set now ('seqctl snapshot save FILE'): older ones lack this change of set ${name}`);
+  return notices;
 }
 
-/**
- * Returns whether the added set still serves keys, which it must leave to the home set. Throws RefusedError if that
- * could repeat numbers, or would leave no set that can serve keys.
- */
+/** Throws RefusedError if retiring the new set's key slots could repeat numbers, or would leave no set with keys. */
 async function checkKeys(
   { addedFinder, homeFinder }: { readonly addedFinder: StoreFinder; readonly homeFinder: StoreFinder },
   { name, abandonsKeys }: SetAddArgs,
-): Promise<boolean> {
-  const { keys } = await fetchSections(addedFinder);
-  if (keys === undefined || keys.isRetired) return false;
+): Promise<void> {
   if ((await fetchSections(homeFinder)).keys?.isRetired === true)
     throw new RefusedError('nothing was done: the set at --endpoints has left its keys to another set, so it cannot be the home set');
-  if (abandonsKeys || !(await mayHaveCountedKeys(addedFinder, keys))) return true;
+  if (abandonsKeys) return;
+  const { keys } = await fetchSections(addedFinder);
+  if (keys === undefined || !(await mayHaveCountedKeys(addedFinder, keys))) return;
   throw new RefusedError(
     `nothing was done: set ${name} may have counted keys, and only the home set serves keys, so their numbers would repeat; ` +
       'stop its writers, advance each of its keys in the home set, then give --abandon-keys; ' +
@@ -232,9 +265,9 @@ async function retireKeys(finder: StoreFinder, reason: string): Promise<void> {
 async function tryCommit(
   homeFinder: StoreFinder,
   map: SetMap,
-  { attempt, reason }: { readonly attempt: number; readonly reason: string },
+  { basedOn, attempt, reason }: { readonly basedOn: number; readonly attempt: number; readonly reason: string },
 ): Promise<boolean> {
-  const request = { basedOn: BigInt(map.version - 1), sets: setMapToWire(map), isCopy: false, reason };
+  const request = { basedOn: BigInt(basedOn), sets: setMapToWire(map), isCopy: false, reason };
   try {
     await homeFinder.callLeader((channel, options) => channel.call(Placement.setSets, request, options));
     return true;
@@ -244,21 +277,16 @@ async function tryCommit(
   }
 }
 
-/** Copies the map to all sets except the home set. Unreachable sets are reported and skipped. */
-async function copyToAll(finder: StoreFinder, map: SetMap): Promise<CopyRow[]> {
-  const rows: CopyRow[] = [];
-  for (let from = 0; from < map.sets.length; from += COPIES_AT_ONCE) {
-    rows.push(...(await Promise.all(map.sets.slice(from, from + COPIES_AT_ONCE).map((set) => copyTo(finder, map, set)))));
-  }
-  return rows;
-}
-
+/** Copies the map to a set other than the home set. A failure is reported in the row. */
 async function copyTo(finder: StoreFinder, map: SetMap, { name, seeds }: SetEntry): Promise<CopyRow> {
   if (name === map.home) return { name, state: 'decided', error: '' };
   const request = { basedOn: 0n, sets: setMapToWire(map), isCopy: true, reason: `copy of version ${map.version} of ${map.home}` };
   try {
-    await finder.elsewhere(seeds, SET_LIMIT_MS).callLeader((channel, options) => channel.call(Placement.setSets, request, options));
-    return { name, state: 'copied', error: '' };
+    const answer = await finder.elsewhere(seeds, SET_LIMIT_MS).callLeader((channel, options) => channel.call(Placement.setSets, request, options));
+    // A set keeps a map that is not older, which after a restore of the home set can be another map.
+    const kept = setMapFromWire(answer.sets);
+    if (isSameMap(kept, map, 0)) return { name, state: 'copied', error: '' };
+    return { name, state: 'refused', error: `it keeps another map, of version ${kept.version}` };
   } catch (error) {
     if (!SeqError.is(error)) throw error;
     return { name, state: error.retryable ? 'unreachable' : 'refused', error: error.message };
@@ -272,48 +300,4 @@ function printResult({ output }: Streams, args: SetAddArgs, { map, copies }: { r
   if (missing.length === 0) return EXIT.ok;
   output.talk(`${missing.map(({ name }) => name).join(', ')} has no copy of it yet: run the same command again to complete it`);
   return EXIT.unhealthy;
-}
-
-function homeIdOf({ home, sets }: SetMap): string {
-  return sets.find(({ name }) => name === home)?.clusterId ?? '';
-}
-
-type SetChange =
-  /** The home set must commit the new map. */
-  | { readonly type: 'commit'; readonly map: SetMap }
-  /** The map already contains the set, but copies may be missing. */
-  | { readonly type: 'copyOnly'; readonly map: SetMap };
-
-/**
- * Returns the map with a set added or its seeds updated. `home` becomes the home set if there is no map yet. Throws
- * INVALID_ARGUMENT.
- */
-export function planSetAdd(before: SetMap, { added, home }: { readonly added: SetEntry; readonly home: SetEntry }): SetChange {
-  if (before.version === 0) {
-    if (added.clusterId === home.clusterId)
-      throw invalid(`the set at ${added.seeds.join(', ')} is the home set itself: --endpoints names the home set, --seeds another one`);
-    return { type: 'commit', map: parseSetMap({ version: 1, home: home.name, sets: [home, added] }) };
-  }
-  const known = before.sets.find(({ name }) => name === added.name);
-  if (known !== undefined && isSame(known, added)) return { type: 'copyOnly', map: before };
-  const others = before.sets.filter(({ name }) => name !== added.name);
-  const map = parseSetMap({ version: before.version + 1, home: before.home, sets: [...others, added] });
-  checkSetChange(before, map);
-  return { type: 'commit', map };
-}
-
-/** Throws INVALID_ARGUMENT if the new set already belongs to the map of another home set. */
-export function refuseForeign(own: SetMap, { added, homeId }: { readonly added: SetEntry; readonly homeId: string }): void {
-  const home = own.sets.find(({ name }) => name === own.home);
-  if (home === undefined || home.clusterId === homeId) return;
-  throw invalid(`${added.name} belongs to another map already: its home set is ${own.home}, cluster ${home.clusterId}`);
-}
-
-function isSame(one: SetEntry, other: SetEntry): boolean {
-  const text = ({ firstUid, lastUid, clusterId, seeds }: SetEntry): string => `${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(' ')}`;
-  return text(one) === text(other);
-}
-
-function invalid(message: string): SeqError {
-  return new SeqError('INVALID_ARGUMENT', message);
 }

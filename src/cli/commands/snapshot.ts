@@ -95,6 +95,11 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
           default: false,
           describe: 'Test restore: the old cluster keeps running, and numbers from the new one must not be used',
         })
+        .option('member-of', {
+          type: 'string',
+          describe: 'Name of the home set, if this set belongs to its set map; retires the key slots that an old snapshot still has',
+          requiresArg: true,
+        })
         .options({ output: CONNECTION_OPTIONS.output })
         .example(
           '$0 snapshot restore seq.snap --config store-1.yaml --data-dir ./restored --bump auto',
@@ -105,7 +110,7 @@ function addRestore(group: Argv, streams: Streams, choose: Choose): void {
     (args) =>
       choose(async () => {
         const what = { file: args.file, config: args.config, dataDir: args['data-dir'], bump: args.bump };
-        const how = { confirm: args.confirm, isRehearsal: args.rehearsal, output: parseFormat(args.output) };
+        const how = { confirm: args.confirm, isRehearsal: args.rehearsal, memberOf: args['member-of'], output: parseFormat(args.output) };
         return (await import('../snapshot/restore.js')).snapshotRestore({ ...what, ...how }, streams);
       }),
   );

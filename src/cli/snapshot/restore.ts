@@ -1,4 +1,5 @@
 import { resolve } from 'node:path';
+import { assert } from '../../base/assert.js';
 import { systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError, show } from '../../base/errors.js';
@@ -6,6 +7,9 @@ import { systemRandom } from '../../base/random.js';
 import { loadConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isSameGeometry, showGeometry } from '../../model/geometry.js';
+import { parseName, toUid } from '../../model/ids.js';
+import { servedKeySlotsOf } from '../../model/keys.js';
+import { keySetOf, setOf } from '../../model/sets.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
@@ -26,6 +30,8 @@ export interface RestoreArgs {
   readonly confirm: string | undefined;
   /** True for a practice restore, during which the old cluster keeps running. */
   readonly isRehearsal: boolean;
+  /** The name of the home set, if the restored set is another set of its map. */
+  readonly memberOf: string | undefined;
   readonly output: Format;
 }
 
@@ -47,6 +53,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   const { header } = snapshot;
   const replica = stateOf(snapshot, file);
   checkCluster(config, { header, state: replica.state });
+  if (args.memberOf !== undefined) checkMember(replica.state, parseName(args.memberOf, '--member-of'));
   const estimate = estimateBump(header, replica.state);
   const bump = given ?? requireEstimate(estimate).bump;
   if (bump > BUMP_MAX) throw new RefusedError(`nothing was done: the bump would be ${bump}, but the maximum is ${BUMP_MAX}; give --bump N`);
@@ -64,6 +71,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     members: config.members,
     bump,
     isRehearsal: args.isRehearsal,
+    isMember: args.memberOf !== undefined,
     folder: resolve(args.dataDir),
     wallMs: systemClock.wallMs(),
     random: systemRandom,
@@ -76,11 +84,34 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   voices.output.talk(
     'move each folder to the dataDir of its store, then start all stores; then start the AllocSvrs, which get their sections from the stores',
   );
-  if (replica.state.cluster?.keySlots === undefined)
-    voices.output.talk(
-      "the snapshot has no key slots; to use keys, run 'seqctl keys enable --bump N' with N above every number that a key may have had",
-    );
+  for (const notice of noticesOf(replica.state, args)) voices.output.talk(notice);
   return EXIT.ok;
+}
+
+/** What the snapshot cannot know, and the operator must check. `state` is the restored state. */
+function noticesOf({ cluster }: StoreState, { isRehearsal, memberOf }: RestoreArgs): string[] {
+  assert(cluster !== undefined, 'a restored state has a cluster');
+  const own = setOf(cluster.sets, toUid(cluster.geometry.firstUid));
+  const notices: string[] = [];
+  if (cluster.keySlots === undefined && memberOf === undefined && (own === undefined || own.name === cluster.sets.home))
+    notices.push("the snapshot has no key slots; to use keys, run 'seqctl keys enable --bump N' with N above every number that a key may have had");
+  if (isRehearsal) return [...notices, 'a rehearsal has no set map: it serves only its own counters and never calls another set'];
+  notices.push('no snapshot covers a later import: if you imported counters after this one, import them again before the writers start');
+  if (own !== undefined || memberOf !== undefined)
+    return [...notices, `once the set runs, link it again: 'seqctl set add ${own?.name ?? 'NAME'} --seeds NEW-SEEDS --endpoints ANOTHER-SET'`];
+  const risk = servedKeySlotsOf(cluster)
+    ? '; unless it is the home set, restore it with --member-of instead, or it will repeat the numbers of keys'
+    : '';
+  return [...notices, `the snapshot has no set map: if this set is one of several, run 'seqctl set add' again once it runs${risk}`];
+}
+
+/** Retiring key slots is permanent, so this throws INVALID_ARGUMENT if the snapshot's map contradicts --member-of. */
+function checkMember({ cluster }: StoreState, memberOf: string): void {
+  const home = cluster && keySetOf(cluster.sets);
+  if (home === undefined) return;
+  if (home.firstUid === cluster?.geometry.firstUid)
+    throw new SeqError('INVALID_ARGUMENT', `the snapshot is of the home set ${home.name}, which keeps the keys: leave out --member-of`);
+  if (home.name !== memberOf) throw new SeqError('INVALID_ARGUMENT', `--member-of must name the home set ${home.name}, got ${show(memberOf)}`);
 }
 
 function parseBump(text: string): bigint {

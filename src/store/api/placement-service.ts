@@ -242,7 +242,7 @@ class PlacementHandlers {
 
   async sets(): Promise<wire.GetSetsResponse> {
     await this.#parts.node.confirmLeadership();
-    return { sets: setMapToWire(this.#cluster.sets) };
+    return { sets: setMapToWire(this.#cluster.sets), isRehearsal: this.#parts.node.state.isRehearsal };
   }
 
   async setSets({ basedOn, sets, isCopy, reason }: wire.SetSetsRequest): Promise<wire.SetSetsResponse> {

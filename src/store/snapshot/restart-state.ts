@@ -1,6 +1,7 @@
-import { SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { type Incarnation, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
+import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
 import { AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
@@ -37,6 +38,8 @@ export interface Restoration extends RestartOptions {
   readonly members: readonly Member[];
   /** The old cluster is still live, so its clients must not accept the new cluster as its successor. */
   readonly isRehearsal: boolean;
+  /** The set belongs to another set's map, which an old snapshot may not know. Its key slots are retired. */
+  readonly isMember?: boolean | undefined;
 }
 
 /** The facts from which the bump of a restore is estimated. */
@@ -81,8 +84,9 @@ export function recoverState(state: StoreState, { member, ...options }: Recovery
 }
 
 /** Rewrites a snapshot's state for a new cluster, which may reuse member ids. Otherwise works like `recoverState`. */
-export function restoreState(state: StoreState, { clusterId, members, isRehearsal, ...options }: Restoration): number {
+export function restoreState(state: StoreState, { clusterId, members, isRehearsal, isMember, ...options }: Restoration): number {
   const cluster = requireCluster(state, options);
+  const oldAddresses = new Set([...state.members, ...state.allocs].map(({ address }) => address));
   const liftedCount = retire(state, options);
   for (const { id } of state.members) state.removeMember(id);
   // Members removed from the old cluster are not banned from the new one.
@@ -90,10 +94,26 @@ export function restoreState(state: StoreState, { clusterId, members, isRehearsa
   setInitialMembers(state, members);
   // The new cluster starts at the newest cluster level, which lets it record its lineage.
   state.setLevel(NEWEST_LEVEL);
-  state.setLineage(isRehearsal ? [] : [cluster.clusterId, ...state.lineage]);
-  const sets = cluster.sets.sets.map((set) => (set.clusterId === cluster.clusterId ? { ...set, clusterId } : set));
-  state.setCluster({ ...cluster, clusterId, sets: { ...cluster.sets, sets }, version: { generation: options.generation, value: 1 } });
+  state.setLineage(isRehearsal ? [] : [cluster.clusterId, ...state.lineage], { isRehearsal });
+  // A rehearsal has no map, which would lead its callers to the other sets in production.
+  const sets = isRehearsal ? NO_SETS : restoredMap(state, { cluster, clusterId, oldAddresses });
+  const keySlots = isMember && cluster.keySlots ? { ...cluster.keySlots, isRetired: true as const } : cluster.keySlots;
+  state.setCluster({ ...cluster, clusterId, sets, ...optional('keySlots', keySlots), version: { generation: options.generation, value: 1 } });
   return liftedCount;
+}
+
+/** Gives the set's own entry the new id and the new stores. Seeds that named no node, such as a load balancer, stay. */
+function restoredMap(
+  { lineage, members }: StoreState,
+  { cluster, clusterId, oldAddresses }: { readonly cluster: Cluster; readonly clusterId: string; readonly oldAddresses: ReadonlySet<string> },
+): SetMap {
+  const sets = cluster.sets.sets.map((set) => {
+    if (set.clusterId !== cluster.clusterId) return set;
+    const seeds = new Set([...members.map(({ address }) => address), ...set.seeds.filter((seed) => !oldAddresses.has(seed))]);
+    const formerClusterIds = [...new Set([...lineage, ...(set.formerClusterIds ?? [])])].slice(0, LINEAGE_MAX);
+    return { ...set, clusterId, formerClusterIds, seeds: [...seeds].slice(0, SEEDS_MAX) };
+  });
+  return { ...cluster.sets, sets };
 }
 
 /**

@@ -9,6 +9,7 @@ import type { ConfiguredMember } from '../bootstrap.js';
 import type { Replica } from '../state/replica.js';
 import { recordAudit } from '../state/result.js';
 import { type DataDir, openDataDir, syncDirectory } from '../storage/data-dir.js';
+import type { Disk } from '../storage/database.js';
 import { DiskStorage } from '../storage/raft-storage.js';
 import { generationAfter, restoreState } from './restart-state.js';
 
@@ -23,6 +24,8 @@ export interface RestoreOptions {
   readonly bump: bigint;
   /** The restore is for practice, and the old cluster is still live. */
   readonly isRehearsal: boolean;
+  /** The set belongs to another set's map, so its key slots are retired. */
+  readonly isMember?: boolean | undefined;
   /** A missing or empty folder. It receives one data directory per member, named after the member. */
   readonly folder: string;
   readonly wallMs: number;
@@ -57,8 +60,10 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
     // Create all identities first, because every directory's state lists all of them.
     const dataDirs: DataDir[] = [];
     for (const { id, name } of members) dataDirs.push(await openDataDir(join(partial, name), { clusterId, nodeId: id, random }));
-    const { newGeneration, sectionsLifted } = rewriteState(options, dataDirs);
-    for (const dataDir of dataDirs) await installState(dataDir, options);
+    const { newGeneration, sectionsLifted } = await restoreInto(
+      options,
+      dataDirs.map((dataDir) => ({ dataDir })),
+    );
     await syncDirectory(partial);
     await rename(partial, folder);
     await syncDirectory(dirname(folder));
@@ -68,6 +73,27 @@ export async function restoreStores(options: RestoreOptions): Promise<RestoreRep
     await rm(partial, { recursive: true, force: true });
     throw error;
   }
+}
+
+type StateOptions = Omit<RestoreOptions, 'folder' | 'random'>;
+
+/** The empty data directory of one member. `disk` replaces the real disk in the simulator. */
+interface RestoreTarget {
+  readonly dataDir: DataDir;
+  readonly disk?: Disk;
+}
+
+/** Rewrites the snapshot's state for the new cluster, and installs it in the directory of every member. */
+export async function restoreInto(
+  options: StateOptions,
+  targets: readonly RestoreTarget[],
+): Promise<Pick<RestoreReport, 'newGeneration' | 'sectionsLifted'>> {
+  const result = rewriteState(
+    options,
+    targets.map(({ dataDir }) => dataDir),
+  );
+  for (const target of targets) await installState(target, options);
+  return result;
 }
 
 async function requireEmptyFolder(folder: string): Promise<void> {
@@ -81,8 +107,8 @@ async function requireEmptyFolder(folder: string): Promise<void> {
     throw new SeqError('INVALID_ARGUMENT', `folder ${folder} is not empty (it holds ${names.slice(0, 3).join(', ')}): choose another one`);
 }
 
-function rewriteState(options: RestoreOptions, dataDirs: readonly DataDir[]) {
-  const { replica, members, clusterId, bump, wallMs, at, isRehearsal } = options;
+function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
+  const { replica, members, clusterId, bump, wallMs, at, isRehearsal, isMember } = options;
   const old = replica.state.cluster;
   assert(old !== undefined, 'a snapshot that was checked has a cluster');
   const generation = generationAfter(old.version.generation, wallMs);
@@ -92,7 +118,7 @@ function rewriteState(options: RestoreOptions, dataDirs: readonly DataDir[]) {
     return { id, name, peerAddress, address, nodeUuid };
   });
   const sectionsLifted = replica.amend(startPosition(options), (state) => {
-    const sectionCount = restoreState(state, { generation, bump, clusterId, members: known, isRehearsal });
+    const sectionCount = restoreState(state, { generation, bump, clusterId, members: known, isRehearsal, isMember });
     const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, lifted by ${bump}`;
     recordAudit(state, { kind: 'restore', reason, atMs: Math.round(wallMs), term: startPosition(options).term, sectionCount });
     return sectionCount;
@@ -101,12 +127,12 @@ function rewriteState(options: RestoreOptions, dataDirs: readonly DataDir[]) {
 }
 
 /** Installs the state as a joining member would, so that an unfinished directory can never bootstrap a cluster. */
-async function installState(dataDir: DataDir, options: RestoreOptions): Promise<void> {
+async function installState({ dataDir, disk }: RestoreTarget, options: StateOptions): Promise<void> {
   const { replica, members } = options;
   const state = replica.parseSnapshot(replica.snapshot());
   assert(state !== undefined, 'a snapshot made here can be read here');
   const failures: unknown[] = [];
-  const { storage } = await DiskStorage.open(dataDir, { type: 'joining' }, (error) => failures.push(error));
+  const { storage } = await DiskStorage.open(dataDir, { type: 'joining' }, (error) => failures.push(error), disk);
   const at = startPosition(options);
   const voters = members.map(({ id }) => id).sort((one, other) => one - other);
   try {
@@ -119,6 +145,6 @@ async function installState(dataDir: DataDir, options: RestoreOptions): Promise<
 }
 
 /** The log position at which the new cluster starts, just above the snapshot. */
-function startPosition({ at }: RestoreOptions): { readonly index: number; readonly term: number } {
+function startPosition({ at }: StateOptions): { readonly index: number; readonly term: number } {
   return { index: at.index + 1, term: at.term + 1 };
 }

@@ -65,7 +65,7 @@ export function recordOf(state: StoreState, key: string): StateWrite {
     case LEVEL_KEY:
       return { key, value: LevelRecord.encode({ level: state.level }).finish() };
     case 'lineage':
-      return { key, value: LineageRecord.encode({ clusterIds: [...state.lineage] }).finish() };
+      return { key, value: LineageRecord.encode({ clusterIds: [...state.lineage], isRehearsal: state.isRehearsal }).finish() };
     case 'alloc': {
       const alloc = state.alloc(parseAllocId(name));
       return { key, value: alloc && AllocRecord.encode({ ...alloc, former: [...alloc.former], dead: [...alloc.dead] }).finish() };
@@ -219,8 +219,10 @@ function load(state: StoreState, key: string, value: Uint8Array): void {
       requireKnownLevel(level, 'this state');
       return state.setLevel(level);
     }
-    case 'lineage':
-      return state.setLineage(LineageRecord.decode(value).clusterIds);
+    case 'lineage': {
+      const { clusterIds, isRehearsal } = LineageRecord.decode(value);
+      return state.setLineage(clusterIds, { isRehearsal });
+    }
     case 'alloc':
       return state.setAlloc(allocFrom(AllocRecord.decode(value)));
     case 'member': {

@@ -5,7 +5,7 @@ import { type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
 import { keySectionCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
 import { waitMsOf } from '../../model/lease.js';
 import { DEFAULT_POLICY } from '../../model/policy.js';
-import { checkSetChange, keySetOf, NO_SETS, parseSetMap } from '../../model/sets.js';
+import { checkSetChange, keySetOf, LINK_LEVEL, NO_SETS, parseSetMap, type SetEntry, type SetMap } from '../../model/sets.js';
 import { writeTimeoutMsOf } from '../../model/stable.js';
 import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
@@ -353,13 +353,17 @@ function applyRaiseWriteTimeout(state: StoreState, command: CommandOf<'raiseWrit
   return { type: 'done' };
 }
 
-/** Adds sets or changes their seeds. Uid ranges never move, and only the home set decides (allocation rule 1). */
+/** Adds sets, changes their seeds or links their successors. Uid ranges never move, and only the home set decides (allocation rule 1). */
 function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTerm: number): Result {
   const cluster = clusterOf(state);
-  const { basedOn, isCopy, sets } = command;
+  const { basedOn, isCopy } = command;
   const { sets: before, clusterId, geometry } = cluster;
+  const sets = mapToStore(state, command);
+  if (state.isRehearsal) return refuse('INVALID_ARGUMENT', `cluster ${clusterId} is a rehearsal, which cannot be part of a set map`);
   if (isCopy && sets.version <= before.version) return { type: 'done' };
-  if (!isCopy && (basedOn !== before.version || sets.version !== basedOn + 1))
+  // A restored home set skips the versions that only the other sets still have.
+  const isNextVersion = state.level >= LINK_LEVEL ? sets.version > basedOn : sets.version === basedOn + 1;
+  if (!isCopy && (basedOn !== before.version || !isNextVersion))
     return refuse('ABORTED', `the set map is at version ${before.version}, the change is based on ${basedOn}; read it again`);
   const own = sets.sets.find((set) => set.clusterId === clusterId);
   if (own === undefined || own.firstUid !== geometry.firstUid || own.lastUid !== geometry.lastUid)
@@ -370,13 +374,31 @@ function applySetSets(state: StoreState, command: CommandOf<'setSets'>, entryTer
     checkSetChange(before, parseSetMap(sets));
   } catch (error) {
     if (!(error instanceof SeqError)) throw error;
-    return refuse(error.code, error.message);
+    const advice = state.level < LINK_LEVEL ? `; linking a restored set needs cluster level ${LINK_LEVEL}, and it is ${state.level}` : '';
+    return refuse(error.code, command.sets.sets.some(({ formerClusterIds }) => formerClusterIds) ? error.message + advice : error.message);
   }
   state.setCluster({ ...cluster, sets });
   bumpVersion(state);
   recordAudit(state, { ...command, kind: 'setSets', term: entryTerm });
   // The seqctl of release 0.1.0 adds a set without retiring its keys first.
   return own.name === sets.home ? { type: 'done' } : applyRetireKeys(state, command, entryTerm);
+}
+
+/**
+ * Below LINK_LEVEL this drops the fields that an older member would drop. From that level on it restores what an older
+ * seqctl has dropped, and confirms a set that the home set adds.
+ */
+function mapToStore(state: StoreState, { sets: map, basedOn, isCopy }: CommandOf<'setSets'>): SetMap {
+  const before = new Map(clusterOf(state).sets.sets.map((set) => [set.name, set]));
+  const sets = map.sets.map((set): SetEntry => {
+    const { name, firstUid, lastUid, seeds, clusterId } = set;
+    if (state.level < LINK_LEVEL) return { name, firstUid, lastUid, seeds, clusterId };
+    const known = before.get(name);
+    // After skipped versions, an entry that is new here may be an old one from another set's copy.
+    if (known === undefined) return !isCopy && map.version === basedOn + 1 ? { ...set, isConfirmed: true } : set;
+    return known.clusterId === clusterId ? { ...known, ...set } : set;
+  });
+  return { ...map, sets };
 }
 
 /** A decision is valid only in its leader's term and on the version that it was based on (allocation rule 5). */

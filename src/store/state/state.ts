@@ -103,6 +103,7 @@ export class StoreState {
   #cluster: Cluster | undefined;
   #level = 0;
   #lineage: readonly string[] = [];
+  #isRehearsal = false;
   readonly #allocs = new Map<AllocId, Alloc>();
   readonly #members = new Map<number, MemberEntry>();
   #removed: readonly RemovedMember[] = [];
@@ -129,12 +130,18 @@ export class StoreState {
     return this.#lineage;
   }
 
-  /** Requires cluster level 1, because 0.1.0 cannot read this record. */
-  setLineage(clusterIds: readonly string[]): void {
+  /** Whether this cluster comes from a practice restore. It then succeeds no cluster and joins no set map. */
+  get isRehearsal(): boolean {
+    return this.#isRehearsal;
+  }
+
+  /** Requires cluster level 1, because 0.1.0 cannot read this record. A rehearsal requires cluster level 3. */
+  setLineage(clusterIds: readonly string[], { isRehearsal = false } = {}): void {
     assert(this.#level > 0 || clusterIds.length === 0, 'a lineage is kept from level 1 on');
     this.#lineage = clusterIds.slice(0, LINEAGE_MAX);
+    this.#isRehearsal = isRehearsal;
     this.#table = undefined;
-    if (clusterIds.length > 0) this.#touched.add('lineage');
+    if (clusterIds.length > 0 || isRehearsal) this.#touched.add('lineage');
   }
 
   setLevel(level: number): void {
@@ -279,7 +286,7 @@ export class StoreState {
     return [
       'cluster',
       ...(this.#level === 0 ? [] : [LEVEL_KEY]),
-      ...(this.#lineage.length === 0 ? [] : ['lineage']),
+      ...(this.#lineage.length === 0 && !this.#isRehearsal ? [] : ['lineage']),
       ...this.allocs.map(({ id }) => `alloc/${id}`),
       ...this.members.map(({ id }) => `member/${id}`),
       ...removed,

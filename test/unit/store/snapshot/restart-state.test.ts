@@ -1,8 +1,11 @@
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { SEQ_MAX } from '../../../../src/model/ids.js';
+import { makeKeySlots, servedKeySlotsOf } from '../../../../src/model/keys.js';
+import { NO_SETS } from '../../../../src/model/sets.js';
 import { recoverState, restoreState } from '../../../../src/store/snapshot/restart-state.js';
 import { recordOf, stateFrom } from '../../../../src/store/state/records.js';
+import type { StoreState } from '../../../../src/store/state/state.js';
 import { GENERATION, INIT, raiseOf, run, TestReplica } from '../fixture.js';
 
 const A = run('a1');
@@ -89,5 +92,38 @@ describe('the state that a restore begins with', () => {
     expect(stateFrom(records).lineage).to.deep.equal(store.state.lineage);
     restoreState(store.state, { ...restoration, clusterId: 'f'.repeat(32), generation: GENERATION + 7, isRehearsal: true });
     expect(store.state.lineage).to.deep.equal([]);
+  });
+
+  const own = { name: 'main', firstUid: 0n, lastUid: 699n, seeds: [founder.address, 'balancer:1'], clusterId: INIT.clusterId, isConfirmed: true };
+  const other = { name: 'west', firstUid: 700n, lastUid: 999n, seeds: ['w:1'], clusterId: 'b'.repeat(32), isConfirmed: true };
+
+  function withMap(): StoreState {
+    const store = new TestReplica();
+    store.run({ ...INIT, members: [founder] });
+    store.run({ type: 'setSets', basedOn: 0, isCopy: false, sets: { version: 1, home: 'main', sets: [own, other] }, reason: '', atMs: 0 });
+    return store.state;
+  }
+
+  it('has the new id, the lineage and the new stores in its own entry of the set map', () => {
+    const state = withMap();
+    restoreState(state, { ...restoration, members: [{ ...member, address: 'new:1' }] });
+    const restored = { ...own, clusterId: restoration.clusterId, formerClusterIds: [INIT.clusterId], seeds: ['new:1', 'balancer:1'] };
+    expect(state.cluster?.sets.sets).to.deep.equal([restored, other]);
+  });
+
+  it('has no set map in a rehearsal, and remembers that it is one', () => {
+    const state = withMap();
+    restoreState(state, { ...restoration, isRehearsal: true });
+    const stored = stateFrom(new Map(state.keys().map((key) => [key, recordOf(state, key).value!])));
+    expect([stored.cluster?.sets, stored.isRehearsal]).to.deep.equal([NO_SETS, true]);
+  });
+
+  it('has retired key slots if the set is a member of another set map', () => {
+    for (const isMember of [true, false]) {
+      const store = new TestReplica();
+      store.run({ ...INIT, members: [founder], keySlots: makeKeySlots(1_000, new Uint8Array(16).fill(7)) });
+      restoreState(store.state, { ...restoration, isMember });
+      expect(servedKeySlotsOf(store.state.table()!) === undefined).to.equal(isMember);
+    }
   });
 });

@@ -2,14 +2,14 @@ import { expect } from 'chai';
 import { toSectionId } from '../../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS, waitMsOf } from '../../../../src/model/lease.js';
 import { DEFAULT_POLICY } from '../../../../src/model/policy.js';
-import type { SetMap } from '../../../../src/model/sets.js';
+import type { SetEntry, SetMap } from '../../../../src/model/sets.js';
 import { AUDIT_MAX } from '../../../../src/store/state/state.js';
 import { CLUSTER_ID, dump, INIT, MOTIVE, releaseOf, run, TestReplica } from '../fixture.js';
 
 const A = run('a1');
 const B = run('b2');
-const OWN = { name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['h:1'], clusterId: CLUSTER_ID };
-const OTHER = { name: 'more', firstUid: 700n, lastUid: 999n, seeds: ['i:1'], clusterId: 'd'.repeat(32) };
+const OWN = { name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['h:1'], clusterId: CLUSTER_ID, isConfirmed: true };
+const OTHER = { name: 'more', firstUid: 700n, lastUid: 999n, seeds: ['i:1'], clusterId: 'd'.repeat(32), isConfirmed: true };
 
 function restarted(store: TestReplica): TestReplica {
   const before = dump(store.state);
@@ -187,7 +187,55 @@ describe('state machine: the set map', () => {
     expect(store.state.cluster?.sets).to.deep.equal(map(5, OWN, OTHER));
   });
 
+  const plain = ({ name, firstUid, lastUid, seeds, clusterId }: SetEntry): SetEntry => ({ name, firstUid, lastUid, seeds, clusterId });
+  const successor = { ...OTHER, clusterId: 'e'.repeat(32), formerClusterIds: [OTHER.clusterId] };
+
+  it('passes an entry to a successor, and lets a restored home set skip versions', () => {
+    const store = TestReplica.with(A);
+    change(store, map(1, OWN, OTHER));
+    expect(change(store, map(9, OWN, successor), 1)).to.deep.equal({ type: 'done' });
+    expect(change(store, map(9, OWN, successor), 9)).to.include({ code: 'ABORTED' });
+    expect(restarted(store).state.cluster?.sets).to.deep.equal(map(9, OWN, successor));
+  });
+
+  it('confirms the sets that an older seqctl adds, and keeps what it drops', () => {
+    const store = TestReplica.with(A);
+    change(store, map(1, plain(OWN), plain(OTHER)));
+    expect(store.state.cluster?.sets).to.deep.equal(map(1, OWN, OTHER));
+    change(store, map(2, OWN, successor));
+    change(store, map(3, plain(OWN), plain(successor)));
+    expect(store.state.cluster?.sets).to.deep.equal(map(3, OWN, successor));
+  });
+
+  it('does not confirm an old entry that comes from a copy', () => {
+    for (const isCopy of [true, false]) {
+      const store = TestReplica.with(A);
+      change(store, map(5, OWN, plain(OTHER)), 0, isCopy);
+      expect(store.state.cluster?.sets).to.deep.equal(map(5, OWN, plain(OTHER)));
+    }
+  });
+
+  it('applies changes like release 0.2.0 below cluster level 3', () => {
+    const store = new TestReplica();
+    store.run({ ...INIT, level: 2 });
+    change(store, map(1, OWN, OTHER));
+    expect(change(store, map(2, OWN, successor), 0, true))
+      .to.have.property('why')
+      .that.includes('needs cluster level 3');
+    expect(change(store, map(9, OWN, OTHER), 1)).to.include({ code: 'ABORTED' });
+    expect(store.state.cluster?.sets).to.deep.equal(map(1, plain(OWN), plain(OTHER)));
+  });
+
+  it('is refused in a rehearsal', () => {
+    const store = TestReplica.with(A);
+    store.state.setLineage([], { isRehearsal: true });
+    expect(change(store, map(1, OWN, OTHER)))
+      .to.have.property('why')
+      .that.includes('is a rehearsal');
+  });
+
   const rows: readonly (readonly [string, SetMap, string])[] = [
+    ['another cluster without a lineage', map(2, OWN, plain(successor)), 'must stay so'],
     ['a moved range', map(2, OWN, { ...OTHER, lastUid: 2_000n }), 'must stay so'],
     ['a set that is gone', map(2, OWN), 'must stay in the map'],
     ['a map without this very set', { ...map(2, OTHER), home: 'more' }, 'must have cluster'],

@@ -558,8 +558,10 @@ export interface LevelRecord {
 
 /** The clusters that this one was restored from. Requires cluster level 1. */
 export interface LineageRecord {
-  /** At least one id of 32 hex digits, newest first. */
+  /** Ids of 32 hex digits, newest first. Empty only for a rehearsal. */
   clusterIds: string[];
+  /** If true, the cluster comes from a practice restore. Requires cluster level 3. */
+  isRehearsal: boolean;
 }
 
 /** One decision in the audit trail. The state keeps the latest records in a ring indexed by their number. */
@@ -3879,13 +3881,16 @@ export const LevelRecord: MessageFns<LevelRecord> = {
 };
 
 function createBaseLineageRecord(): LineageRecord {
-  return { clusterIds: [] };
+  return { clusterIds: [], isRehearsal: false };
 }
 
 export const LineageRecord: MessageFns<LineageRecord> = {
   encode(message: LineageRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.clusterIds) {
       writer.uint32(10).string(v!);
+    }
+    if (message.isRehearsal !== false) {
+      writer.uint32(16).bool(message.isRehearsal);
     }
     return writer;
   },
@@ -3909,6 +3914,14 @@ export const LineageRecord: MessageFns<LineageRecord> = {
             }
 
             message.clusterIds.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isRehearsal = reader.bool();
             continue;
           }
         }

@@ -297,7 +297,11 @@ export interface GetSetsRequest {
 
 export interface GetSetsResponse {
   /** The set map. Its version is 0 if there is only this set. */
-  sets?: SetMap | undefined;
+  sets?:
+    | SetMap
+    | undefined;
+  /** If true, the cluster comes from a practice restore and cannot be part of a set map. */
+  isRehearsal?: boolean | undefined;
 }
 
 export interface SetSetsRequest {
@@ -2349,13 +2353,16 @@ export const GetSetsRequest: MessageFns<GetSetsRequest> = {
 };
 
 function createBaseGetSetsResponse(): GetSetsResponse {
-  return { sets: undefined };
+  return { sets: undefined, isRehearsal: undefined };
 }
 
 export const GetSetsResponse: MessageFns<GetSetsResponse> = {
   encode(message: GetSetsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.sets !== undefined) {
       SetMap.encode(message.sets, writer.uint32(10).fork()).join();
+    }
+    if (message.isRehearsal !== undefined) {
+      writer.uint32(16).bool(message.isRehearsal);
     }
     return writer;
   },
@@ -2379,6 +2386,14 @@ export const GetSetsResponse: MessageFns<GetSetsResponse> = {
             }
 
             message.sets = SetMap.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isRehearsal = reader.bool();
             continue;
           }
         }

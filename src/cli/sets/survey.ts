@@ -1,0 +1,70 @@
+import { SeqError } from '../../base/errors.js';
+import { servedKeySlotsOf } from '../../model/keys.js';
+import type { RoutingTable } from '../../model/routing.js';
+import { NO_SETS, type SetEntry } from '../../model/sets.js';
+import { setMapFromWire, tableFromWire } from '../../rpc/codec/model.js';
+import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
+import { RouteServiceService as Route } from '../../rpc/gen/seqsvr/v1/seq.js';
+import { bestOf, type StoreFinder } from '../store-finder.js';
+import type { SetAnswer, SetReport } from './plan.js';
+
+/** The timeout for each set, so that an unreachable set does not use up the time of the others. */
+export const SET_LIMIT_MS = 3_000;
+/** How many sets are called concurrently. */
+const SETS_AT_ONCE = 16;
+
+/**
+ * Asks a set's leader who the set is. Throws UNAVAILABLE if none of its stores is a member yet, and INVALID_ARGUMENT if
+ * the addresses lead to more than one cluster.
+ */
+export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & { readonly table: RoutingTable }> {
+  const stores = await finder.search();
+  const addresses = stores.map(({ address }) => address).join(', ');
+  const best = bestOf(stores);
+  if (best === undefined) throw new SeqError('UNAVAILABLE', `no store is a member of a cluster yet (${addresses})`, { definite: true });
+  const { clusterId } = best.status;
+  const stranger = stores.find(({ status }) => status.clusterId !== clusterId);
+  if (stranger !== undefined)
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `${best.address} belongs to cluster ${clusterId}, but ${stranger.address} to ${stranger.status.clusterId}`,
+    );
+  return finder.callLeader(async (channel, options) => {
+    const { sets, isRehearsal = false } = await channel.call(Placement.getSets, {}, options);
+    const { routing } = await channel.call(Route.getRoute, { setsVersion: 0n }, options);
+    if (routing === undefined) throw new SeqError('PROTOCOL', `the leader of cluster ${clusterId} sent no routing table`);
+    const table = tableFromWire(routing);
+    return {
+      clusterId,
+      lineage: table.formerClusterIds ?? [],
+      isRehearsal,
+      level: best.store.level ?? 0,
+      firstUid: table.geometry.firstUid,
+      lastUid: table.geometry.lastUid,
+      stores: best.store.members.map(({ address }) => address),
+      servesKeys: servedKeySlotsOf(table) !== undefined,
+      map: sets === undefined || sets.version === 0n ? NO_SETS : setMapFromWire(sets),
+      table,
+    };
+  });
+}
+
+/** Asks the cluster at the seeds of each entry. A set that fails has its error in its answer. */
+export function surveySets(finder: StoreFinder, entries: readonly SetEntry[]): Promise<SetAnswer[]> {
+  return forEachSet(entries, async (entry) => {
+    try {
+      return { entry, report: await fetchSetReport(finder.elsewhere(entry.seeds, SET_LIMIT_MS)), error: '' };
+    } catch (error) {
+      if (!SeqError.is(error)) throw error;
+      return { entry, report: undefined, error: error.message };
+    }
+  });
+}
+
+/** Calls `act` for every entry, a few at a time, and returns the results in order. */
+export async function forEachSet<Result>(entries: readonly SetEntry[], act: (entry: SetEntry) => Promise<Result>): Promise<Result[]> {
+  const results: Result[] = [];
+  for (let from = 0; from < entries.length; from += SETS_AT_ONCE)
+    results.push(...(await Promise.all(entries.slice(from, from + SETS_AT_ONCE).map(act))));
+  return results;
+}
