@@ -2,35 +2,25 @@ import { type Clock, type Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { EventThrottle } from '../base/observer.js';
 import type { UnderWay } from '../base/under-way.js';
-import type { Geometry } from '../model/geometry.js';
-import { type AllocId, type Incarnation, type SectionId, type Seq, toSeq } from '../model/ids.js';
+import { type Geometry, locate } from '../model/geometry.js';
+import { type AllocId, type Incarnation, parseUid, type SectionId } from '../model/ids.js';
 import { keysNotServedError, locateKey } from '../model/keys.js';
+import { costOf, type OperationOf, type OperationType, type Result, type Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isNewer, type Version } from '../model/version.js';
 import type { Assignment, Registration } from '../store/client/client.js';
-import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
+import type { AdvanceLimits } from './api/limits.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import { SectionAllocator } from './counters/section-allocator.js';
 import { residentUidCountOf, type SectionStats, sectionStatsOf } from './counters/section-stats.js';
+import { Executor } from './executor.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
 import type { ServingGuard } from './lease/serving-guard.js';
 import { Ownership, type OwnershipOptions } from './ownership.js';
 import type { StabilityStats, StabilityTracker } from './readers/stability.js';
 import type { RoutingState } from './routing-state.js';
-import type {
-  Allocation,
-  AllocationRequest,
-  Confirmed,
-  CounterLocation,
-  Current,
-  ReservationRef,
-  Reserved,
-  RoutingUpdatesSent,
-  Settled,
-  Stability,
-  WaitContext,
-} from './types.js';
+import type { Confirmed, CounterLocation, LocatedOperation, Locator, RoutingUpdatesSent, WaitContext } from './types.js';
 
 /** Maximum number of waiting calls over all sections. */
 const WAITERS_MAX = 20_000;
@@ -43,19 +33,6 @@ const MOVING_RETRY_AFTER_MS = 20;
 /** The longest that a call waits for a moving section. It slightly exceeds the wait for the section's counters. */
 const MOVE_WAIT_MAX_MS = INSTALL_LIMIT_MS + 200;
 
-type CurrentRequest = Omit<AllocationRequest, 'count'>;
-type AdvanceRequest = CounterLocation & { readonly to: bigint };
-type ReserveRequest = CurrentRequest & ReservationRef;
-
-/** An operation on a counter that could not be answered immediately. */
-interface BlockedOperation<Answer> {
-  readonly section: SectionId;
-  /** Checks the lease, the epoch and the seal, and answers. Returns `undefined` to keep waiting; throws to reject. */
-  readonly attempt: () => Answer | undefined;
-  /** Waits until the window may be large enough. Absent if the operation needs no window. */
-  readonly waitForRaise?: (allocator: SectionAllocator) => Promise<void>;
-}
-
 /**
  * One incarnation of an AllocSvr. It hands out numbers from the sections that it owns while it holds a valid lease.
  *
@@ -63,7 +40,7 @@ interface BlockedOperation<Answer> {
  * moving section, a floor above the counter), NOT_OWNER with a redirect, OUT_OF_RANGE, RESOURCE_EXHAUSTED, and TIMEOUT
  * if maxSeq was not raised in time.
  */
-export class AllocNode {
+export class AllocNode implements Locator {
   readonly id: AllocId;
   readonly incarnation: Incarnation;
   readonly guard: ServingGuard;
@@ -72,14 +49,10 @@ export class AllocNode {
   readonly routing: RoutingState;
   readonly sender: HandoffSender;
   readonly stability: StabilityTracker;
-  /** Called after each settle, which may have raised the counter's stable number. */
-  onSettled: (counter: CounterLocation) => void = () => undefined;
-  /** Numbers handed out since the process started. FrameServer adds those of the fast path. */
-  handedOutCount = 0;
+  readonly executor: Executor;
   readonly #clock: Clock;
   readonly #observe: OwnershipOptions['observe'];
   readonly #ownership: Ownership;
-  readonly #advanceLimiter: AdvanceLimiter;
   /** These throttles span all sections, because a caller can trigger either event with every call. */
   readonly #emptyWindows: EventThrottle;
   readonly #floorAlarms: EventThrottle;
@@ -98,7 +71,16 @@ export class AllocNode {
     this.routing = this.#ownership.routing;
     this.stability = this.#ownership.stability;
     this.sender = this.#ownership.handoffs.sender;
-    this.#advanceLimiter = new AdvanceLimiter(options.clock, options.limits ?? DEFAULT_ADVANCE_LIMITS);
+    this.executor = new Executor({
+      clock: options.clock,
+      stability: this.stability,
+      limits: options.limits,
+      onFloorAbove: ({ allocator, floor, current }) => {
+        const { section, epoch } = allocator;
+        this.#floorAlarms.emit((leftOutCount) => this.#observe({ type: 'floorAboveCurrent', section, epoch, floor, current, leftOutCount }));
+        this.#ownership.fence.suspect(allocator);
+      },
+    });
   }
 
   /** Registers with the store and resolves with the first lease. See Ownership.start() for the errors. */
@@ -121,112 +103,33 @@ export class AllocNode {
     this.#ownership.adopt(assignment);
   }
 
-  /** Hands out numbers. Returns a promise only if the call must wait for a raise or for a moving section. */
-  next(request: AllocationRequest, context: WaitContext, confirmed?: Confirmed): Allocation | Promise<Allocation> {
-    return (
-      this.tryNext(request, this.#clock.now(), confirmed) ??
-      this.#waitAndRetry(context, {
-        section: request.section,
-        attempt: () => this.tryNext(request, this.#clock.now(), confirmed),
-        waitForRaise: (allocator) => this.#waitForWindow(allocator, request, context),
-      })
-    );
+  /** Serves an operation. Returns a promise only if it must wait for a raise or for a moving section. */
+  serve<Type extends OperationType>(
+    operation: OperationOf<Type, CounterLocation>,
+    context: WaitContext,
+    confirmed?: Confirmed,
+  ): Results[Type] | Promise<Results[Type]> {
+    return this.tryServe(operation, this.#clock.now(), confirmed) ?? (this.#waitAndRetry(operation, context, confirmed) as Promise<Results[Type]>);
   }
 
-  /** Hands out numbers, or returns `undefined` if the call must wait. Read `now` AFTER the request has arrived. */
-  tryNext({ section, slot, count, floor }: AllocationRequest, now: Instant, confirmed?: Confirmed): Allocation | undefined {
-    const allocator = this.#allocatorFor(section, now, confirmed);
-    if (allocator === undefined) return undefined;
-    const first = this.#take(allocator, { slot, count, floor });
-    if (first === undefined) return undefined;
-    this.stability.stamp(section, slot);
-    return { first, last: toSeq(first + BigInt(count - 1)), epoch: allocator.epoch };
+  /** Serves an operation, or returns `undefined` if it must wait. Read `now` AFTER the request has arrived. */
+  tryServe<Type extends OperationType>(
+    operation: OperationOf<Type, CounterLocation>,
+    now: Instant,
+    confirmed?: Confirmed,
+  ): Results[Type] | undefined {
+    const allocator = this.#allocatorFor(operation.counter.section, now, confirmed);
+    return allocator && (this.executor.execute(allocator, operation, now) as Results[Type] | undefined);
   }
 
-  /** Returns the last number handed out for a uid. Returns a promise only if the section is moving. */
-  current(request: CurrentRequest, context: WaitContext, confirmed?: Confirmed): Current | Promise<Current> {
-    const attempt = (): Current | undefined => this.tryCurrent(request, this.#clock.now(), confirmed);
-    return attempt() ?? this.#waitAndRetry(context, { section: request.section, attempt });
-  }
-
-  /** Returns the last number, or `undefined` if the section is moving. Read `now` AFTER the request has arrived. */
-  tryCurrent({ section, slot, floor }: CurrentRequest, now: Instant, confirmed?: Confirmed): Current | undefined {
-    const allocator = this.#allocatorFor(section, now, confirmed);
-    if (allocator === undefined) return undefined;
-    const { seq, exact } = allocator.current(slot);
-    this.#checkFloor({ allocator, floor, current: seq });
-    // The last number of a key slot may belong to another key.
-    return { seq, exact: exact && !allocator.isKeySection, epoch: allocator.epoch };
-  }
-
-  /**
-   * Advances a uid's counter to `to`, never backwards, and returns its value. The next number is above it. Fails like
-   * next(), and with INVALID_ARGUMENT if the step is too large.
-   */
-  advance({ section, slot, to }: AdvanceRequest, context: WaitContext, confirmed?: Confirmed): Current | Promise<Current> {
-    const attempt = (): Current | undefined => {
-      const allocator = this.#allocatorFor(section, this.#clock.now(), confirmed);
-      if (allocator === undefined) return undefined;
-      const seq = this.#advanceLimiter.advance(allocator, slot, to);
-      if (seq === undefined) return undefined;
-      // An import may still be storing records under the numbers that it skipped.
-      this.stability.stamp(section, slot);
-      return { seq, exact: true, epoch: allocator.epoch };
-    };
-    const waitForRaise = (allocator: SectionAllocator): Promise<void> => allocator.waitForAdvance({ slot, to, deadlineMs: context.deadlineMs });
-    return attempt() ?? this.#waitAndRetry(context, { section, attempt, waitForRaise });
-  }
-
-  /** Hands out one number and holds the stable number below it. A repeated id gets the same number. Waits like next(). */
-  reserve(request: ReserveRequest, context: WaitContext, confirmed?: Confirmed): Reserved | Promise<Reserved> {
-    const attempt = (): Reserved | undefined => this.tryReserve(request, this.#clock.now(), confirmed);
-    const waitForRaise = (allocator: SectionAllocator): Promise<void> => this.#waitForWindow(allocator, { slot: request.slot, count: 1 }, context);
-    return attempt() ?? this.#waitAndRetry(context, { section: request.section, attempt, waitForRaise });
-  }
-
-  /** Returns `undefined` if the call must wait. Read `now` AFTER the request has arrived. */
-  tryReserve(request: ReserveRequest, now: Instant, confirmed?: Confirmed): Reserved | undefined {
-    const allocator = this.#allocatorFor(request.section, now, confirmed);
-    const { slot, floor } = request;
-    return allocator && this.stability.reserve(allocator, request, now, () => this.#take(allocator, { slot, count: 1, floor }));
-  }
-
-  /** Ends a reservation and says whether it was in time. Returns a promise only if the section is moving. */
-  settle(request: ReservationRef, context: WaitContext, confirmed?: Confirmed): Settled | Promise<Settled> {
-    const attempt = (): Settled | undefined => this.trySettle(request, this.#clock.now(), confirmed);
-    return attempt() ?? this.#waitAndRetry(context, { section: request.section, attempt });
-  }
-
-  /** Returns `undefined` if the section is moving. Read `now` AFTER the request has arrived. */
-  trySettle(request: ReservationRef, now: Instant, confirmed?: Confirmed): Settled | undefined {
-    const allocator = this.#allocatorFor(request.section, now, confirmed);
-    if (allocator === undefined) return undefined;
-    const settled = this.stability.settle(allocator, request, now);
-    this.onSettled(request);
-    return settled;
-  }
-
-  /** Returns how far readers of a counter may go. Returns a promise only if the section is moving. */
-  stable(counter: CounterLocation, context: WaitContext, confirmed?: Confirmed): Stability | Promise<Stability> {
-    const attempt = (): Stability | undefined => this.tryStable(counter, this.#clock.now(), confirmed);
-    return attempt() ?? this.#waitAndRetry(context, { section: counter.section, attempt });
-  }
-
-  /** Returns `undefined` if the section is moving. Read `now` AFTER the request has arrived. */
-  tryStable({ section, slot }: CounterLocation, now: Instant, confirmed?: Confirmed): Stability | undefined {
-    const allocator = this.#allocatorFor(section, now, confirmed);
-    return allocator && this.stability.stabilityOf(allocator, slot, now);
-  }
-
-  /**
-   * Finds the counter of a key. Throws INVALID_ARGUMENT for a bad key or if the set serves no keys, but UNAVAILABLE if
-   * key slots may be about to arrive with `known`, the version of the caller's table.
-   */
-  locateKey(key: Uint8Array, known: Version): CounterLocation {
+  locate(name: bigint | Buffer, known: Version): CounterLocation {
+    if (typeof name === 'bigint') return locate(this.geometry, parseUid(name));
     const { table } = this.routing;
+    // Key slots may be about to arrive with the caller's table.
     if (table === undefined || (table.keySlots === undefined && isNewer(known, table.version)))
       throw starting('this AllocSvr has no routing table with key slots yet');
-    return locateKey(table, key);
+    const { section, slot } = locateKey(table, name);
+    return { section, slot, key: name.toString('latin1') };
   }
 
   /**
@@ -300,37 +203,38 @@ export class AllocNode {
     return { waiters: this.#waiterCount, ...this.#ownership.underWay };
   }
 
+  /** Numbers handed out since the process started. */
+  get handedOutCount(): number {
+    return this.executor.handedOutCount;
+  }
+
   /** Number of calls that the AdvanceLimiter rejected. */
   get burnRefusedCount(): number {
-    return this.#advanceLimiter.refusedCount;
+    return this.executor.advanceLimiter.refusedCount;
   }
 
-  /** Returns the first of `count` numbers, or `undefined` if the window is too small. */
-  #take(allocator: SectionAllocator, { slot, count, floor }: Omit<AllocationRequest, 'section'>): Seq | undefined {
-    if (floor > 0n) this.#checkFloor({ allocator, floor, current: allocator.current(slot).seq });
-    const first = count > FREE_COUNT_MAX ? this.#advanceLimiter.take(allocator, slot, count) : allocator.take(slot, count);
-    if (first !== undefined) this.handedOutCount += count;
-    return first;
-  }
-
-  #waitForWindow(allocator: SectionAllocator, { slot, count }: Pick<AllocationRequest, 'slot' | 'count'>, context: WaitContext): Promise<void> {
-    const { section, epoch } = allocator;
-    this.#emptyWindows.emit((leftOutCount) => this.#observe({ type: 'windowEmpty', section, epoch, leftOutCount }));
-    return allocator.waitForWindow({ slot, count, deadlineMs: context.deadlineMs });
-  }
-
-  /** The one loop in which operations wait. Call it synchronously after an attempt has returned `undefined`. */
-  #waitAndRetry<Answer>(context: WaitContext, { section, attempt, waitForRaise }: BlockedOperation<Answer>): Promise<Answer> {
+  /** The one loop in which operations wait. Call it synchronously after tryServe() has returned `undefined`. */
+  #waitAndRetry(operation: LocatedOperation, context: WaitContext, confirmed: Confirmed | undefined): Promise<Result> {
+    const { section } = operation.counter;
     return this.#asWaiter(context, async (moveDeadlineMs) => {
       for (;;) {
         const allocator = this.sections.at(section);
-        if (allocator?.isOpen && waitForRaise !== undefined) await waitForRaise(allocator);
+        if (allocator?.isOpen) await this.#waitForRaise(allocator, operation, context);
         else await this.#waitWhileMoving(section, moveDeadlineMs);
         if (context.isCancelled()) throw cancelled();
-        const answer = attempt();
-        if (answer !== undefined) return answer;
+        const result = this.tryServe(operation, this.#clock.now(), confirmed);
+        if (result !== undefined) return result;
       }
     });
+  }
+
+  /** Waits until the window may be large enough. An open section delays an operation for no other reason. */
+  #waitForRaise(allocator: SectionAllocator, operation: LocatedOperation, { deadlineMs }: WaitContext): Promise<void> {
+    const { section, epoch } = allocator;
+    const { slot } = operation.counter;
+    if (operation.type === 'advance') return allocator.waitForAdvance({ slot, to: operation.to, deadlineMs });
+    this.#emptyWindows.emit((leftOutCount) => this.#observe({ type: 'windowEmpty', section, epoch, leftOutCount }));
+    return allocator.waitForWindow({ slot, count: costOf(operation).numberCount, deadlineMs });
   }
 
   /** Runs `wait` as one of at most WAITERS_MAX waiting calls, and passes it the deadline for moving sections. */
@@ -387,21 +291,6 @@ export class AllocNode {
     if (alloc === undefined || alloc.id === this.id) return unavailable(`section ${section} currently has no owner`, RETRY_AFTER_MS);
     const redirect = { id: alloc.id, address: alloc.address };
     return new SeqError('NOT_OWNER', `section ${section} belongs to '${alloc.id}' at ${alloc.address}`, { redirect });
-  }
-
-  /**
-   * Rejects a call whose floor is above the counter. The section stays in service, because the caller may be wrong
-   * (allocation rule 25).
-   */
-  #checkFloor({ allocator, floor, current }: { readonly allocator: SectionAllocator; readonly floor: bigint; readonly current: Seq }): void {
-    if (floor <= current) return;
-    const { section, epoch } = allocator;
-    this.#floorAlarms.emit((leftOutCount) => this.#observe({ type: 'floorAboveCurrent', section, epoch, floor, current, leftOutCount }));
-    this.#ownership.fence.suspect(allocator);
-    throw unavailable(
-      `the caller has seen ${floor}, but section ${section} stands at ${current} for this ${allocator.isKeySection ? 'key' : 'uid'}`,
-      RETRY_AFTER_MS,
-    );
   }
 }
 

@@ -1,7 +1,7 @@
 /** Request size limits, as documented in the .proto files. Servers reject larger requests; clients split them. */
 
-/** Maximum numbers for one uid in one Next. */
-export const RANGE_COUNT_MAX = 1_000_000;
+export { RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../model/operation.js';
+
 /** Maximum uids in one NextMany. */
 export const UIDS_PER_REQUEST_MAX = 10_000;
 /** Maximum operations in one OpsFrame. */
@@ -10,10 +10,6 @@ export const OPS_PER_FRAME_MAX = 1_024;
 export const TEXT_BYTES_PER_FRAME_MAX = 30_000;
 /** Maximum size of an encoded NextManyKeys request or Watch message. */
 export const KEYS_REQUEST_BYTES_MAX = 1024 * 1024;
-/** Maximum UTF-8 bytes of a reservation's id. */
-export const RESERVATION_ID_BYTES_MAX = 128;
-/** The longest that one Stable call waits. A longer wait is cut to this. */
-export const STABLE_WAIT_MAX_MS = 60_000;
 /** Maximum additions, removals or events in one message of a Watch stream. */
 export const WATCHES_PER_MESSAGE_MAX = 1_024;
 /** Maximum watches on one Watch stream. */

@@ -136,7 +136,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     rule: 'a range that would burn a counter is refused, in a frame, too',
     file: 'alloc/api/frame.ts',
     from: 'count > FREE_COUNT_MAX',
-    to: 'count > RANGE_COUNT_MAX',
+    to: 'count > 1_000_000',
     test: ['alloc/api/exchange-stream.test.ts', 'what would burn a counter'],
   }),
   mutant('burnt-by-uids-that-are-forgotten', {
@@ -580,14 +580,14 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('waited-and-not-asked-again', {
     rule: 'rule 19, H8: after a wait for the window lease, epoch and seal are asked again',
     file: 'alloc/node.ts',
-    from: 'attempt: () => this.tryNext(request, this.#clock.now(), confirmed),',
-    to: 'attempt: () => { const allocator = this.sections.at(request.section); if (!allocator?.isOpen) return this.tryNext(request, this.#clock.now(), confirmed); const first = allocator.take(request.slot, request.count); return first && { first, last: first, epoch: allocator.epoch }; },',
+    from: 'const result = this.tryServe(operation, this.#clock.now(), confirmed);',
+    to: 'const result = allocator?.isOpen ? this.executor.execute(allocator, operation, this.#clock.now()) : this.tryServe(operation, this.#clock.now(), confirmed);',
     test: ['alloc/node.test.ts', 'takes nothing for a waiter when the lease ended before the raise came'],
     isForSim: true,
   }),
   mutant('floor-ignored', {
     rule: 'rule 25, H6: no answer is at or below the floor of its call',
-    file: 'alloc/node.ts',
+    file: 'alloc/executor.ts',
     from: 'if (floor <= current) return;',
     to: 'if (true) return;',
     test: ['alloc/node.test.ts', 'above the counter fails only that call'],
@@ -717,7 +717,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-key-exact', {
     rule: 'the current number of a key is an upper bound',
-    file: 'alloc/node.ts',
+    file: 'alloc/executor.ts',
     from: 'exact && !allocator.isKeySection',
     to: 'exact',
     test: ['alloc/api/keys.test.ts', 'never have an exact'],
@@ -773,16 +773,16 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-next-unstamped', {
     rule: 'a plain number is open for the write timeout',
-    file: 'alloc/node.ts',
-    from: 'this.stability.stamp(section, slot); return { first',
-    to: 'return { first',
+    file: 'alloc/executor.ts',
+    from: "this.#stability.stamp(section, slot); return { type: 'allocation'",
+    to: "return { type: 'allocation'",
     test: ['alloc/api/readers.test.ts', 'by a unary next'],
   }),
   mutant('owner-advance-unstamped', {
     rule: 'an advance holds the stable number',
-    file: 'alloc/node.ts',
-    from: 'this.stability.stamp(section, slot); return { seq',
-    to: 'return { seq',
+    file: 'alloc/executor.ts',
+    from: "this.#stability.stamp(section, slot); return { type: 'current'",
+    to: "return { type: 'current'",
     test: ['alloc/api/readers.test.ts', 'by an advance'],
   }),
   mutant('owner-ignores-earlier-plain-numbers', {
@@ -843,9 +843,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-id-shared-by-keys', {
     rule: 'keys that share a slot do not share reservations',
-    file: 'alloc/api/frame.ts',
-    from: 'return key === undefined ? id',
-    to: 'return true ? id',
+    file: 'alloc/executor.ts',
+    from: 'id: key === undefined ? id',
+    to: 'id: true ? id',
     test: ['alloc/api/readers.test.ts', 'belongs to its key'],
   }),
   mutant('settled-verdict-of-another-id', {
@@ -899,8 +899,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   }),
   mutant('owner-settle-wakes-nobody', {
     rule: 'a settle wakes its readers at once',
-    file: 'alloc/node.ts',
-    from: 'this.onSettled(request);',
+    file: 'alloc/executor.ts',
+    from: 'this.onSettled(operation.counter);',
     to: '',
     test: ['alloc/api/readers.test.ts', 'ends in the instant'],
   }),

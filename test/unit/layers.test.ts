@@ -13,6 +13,7 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
   arbiter: /^(base|model)\//,
   alloc: /^(base|model|rpc)\/|^store\/client\//,
   client: /^(base|model|rpc)\//,
+  testing: /^(base|model|rpc|alloc)\//,
   telemetry: /^(base|model|rpc)\//,
   console: /^(base|model|rpc|telemetry)\//,
   gateway: /^(base|model|rpc|client)\//,
@@ -64,7 +65,8 @@ describe('the layers', () => {
 
   it('lets imports go one way', () => {
     const wrong = imports.filter(({ path, target }) => {
-      const folder = path.split('/')[0] ?? '';
+      // This entry point only re-exports the folder `testing`.
+      const folder = path === 'client/testing.ts' ? 'testing' : (path.split('/')[0] ?? '');
       const found = posix.join(posix.dirname(path), target);
       return target.startsWith('.') && !found.startsWith(`${folder}/`) && MAY_IMPORT[folder]?.test(found) !== true;
     });
@@ -97,7 +99,7 @@ describe('the layers', () => {
   });
 
   it('lets only the composition roots pick the real clock and randomness: cli, and what users import', () => {
-    expect(offences(handMade, (path) => !/^(base|cli|daemon|client)\//.test(path), /\bsystem(Clock|Random)\b/)).to.deep.equal([]);
+    expect(offences(handMade, (path) => !/^(base|cli|daemon|client|testing)\//.test(path), /\bsystem(Clock|Random)\b/)).to.deep.equal([]);
   });
 
   it('keeps await, clocks, randomness and the outside world out of pure files', () => {

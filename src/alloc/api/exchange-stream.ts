@@ -4,6 +4,7 @@ import type { DurationCounts } from '../../base/histogram.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
+import { costOf } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
 import { OPS_TIMEOUT_DEFAULT_MS, OPS_TIMEOUT_MAX_MS } from '../../rpc/limits.js';
@@ -353,6 +354,6 @@ export class ExchangeStream {
 /** Sums the numbers that waiting operations request. The quota is charged even if the wait later fails. */
 function countOf(waiting: readonly WaitingOp[]): number {
   let count = 0;
-  for (const { request } of waiting) count += request.count;
+  for (const { request } of waiting) count += costOf(request).numberCount;
   return count;
 }

@@ -1,21 +1,23 @@
+import { unreachable } from '../../base/assert.js';
 import type { Instant } from '../../base/clock.js';
 import { type ErrorCode, ERRORS, SeqError } from '../../base/errors.js';
 import { highOf, lowOf } from '../../base/uint64.js';
-import { locate, type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.js';
-import { parseCount, parseFloor, parseUid, type SectionId, type Slot } from '../../model/ids.js';
+import { type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.js';
+import type { SectionId, Slot } from '../../model/ids.js';
 import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
+import { checked, type Result } from '../../model/operation.js';
 import { isNewer, type Version } from '../../model/version.js';
 import { encodeOpsReply, MESSAGE_SCRATCH, OP_KIND, type OperationError, type OpsFrame, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import { deltaToWire, tableToWire } from '../../rpc/codec/model.js';
 import { ColumnBuffer, type TextColumn } from '../../rpc/codec/protobuf.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
-import { OPS_PER_FRAME_MAX, RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX } from '../../rpc/limits.js';
+import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { HotCounters } from '../counters/hot-counters.js';
 import { type AllocNode, refusalOf } from '../node.js';
 import { STAMP_MASK, STAMP_STRIDE } from '../readers/stability.js';
 import type { RoutingState } from '../routing-state.js';
-import type { Confirmed, CounterLocation, Operation, Reserved, Settled, Stability } from '../types.js';
+import type { Confirmed, CounterLocation, LocatedOperation, Locator } from '../types.js';
 import { FREE_COUNT_MAX } from './limits.js';
 import { PENDING_OPS_MAX, type Outcome, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
 
@@ -24,11 +26,6 @@ const TWO_32 = 2 ** 32;
 const NO_FLOOR = -1;
 /** A reserve, settle or stable that succeeds costs this fraction of another slow operation, which may build an error. */
 const STABILITY_OP_COST = 1 / 8;
-const OP_TYPES = new Map<number, 'reserve' | 'settle' | 'stable'>([
-  [OP_KIND.reserve, 'reserve'],
-  [OP_KIND.settle, 'settle'],
-  [OP_KIND.stable, 'stable'],
-]);
 const NONE_WAITING: readonly WaitingOp[] = [];
 const NO_FAILURES = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 0])) as Record<ErrorCode, number>;
 
@@ -103,8 +100,8 @@ export class FrameServer {
       if (offset >= 0) sections.add(Math.floor(offset / grid.uidsPerSection) as SectionId);
       // The operation has a key, or a uid that is outside the set or whose offset is too large for a number.
       else if (frame.keys !== undefined || grid.offsetMax === Number.MAX_SAFE_INTEGER) {
-        const request = requestAt(this.#node, frame, index);
-        if (!(request instanceof SeqError)) sections.add(request.section);
+        const operation = operationAt(this.#node, frame, index);
+        if (!(operation instanceof SeqError)) sections.add(operation.counter.section);
       }
     }
     return sections;
@@ -185,9 +182,10 @@ export class FrameServer {
       if (index === frame.opCount) break;
       const section = (SECTIONS[index] ?? -1) as SectionId;
       const slot = (SLOTS[index] ?? 0) as Slot;
+      const located = section < 0 ? undefined : { section, slot, key: frame.keys?.latin1At(index) };
       slowPath ??= new SlowPath({ node, now, confirmed, waitingMax: PENDING_OPS_MAX - this.#pendingCount });
-      const outcome = slowPath.serve(index, requestAt(node, frame, index, section < 0 ? undefined : { section, slot }));
-      slowCount += outcome !== undefined && 'type' in outcome ? STABILITY_OP_COST : 1;
+      const outcome = slowPath.serve(index, operationAt(node, frame, index, located));
+      slowCount += outcome === undefined || outcome instanceof SeqError || isPlain(frame, index) ? 1 : STABILITY_OP_COST;
       if (outcome !== undefined) this.reply.add(index, outcome, node.table?.version);
       index += 1;
     }
@@ -225,7 +223,7 @@ export class FrameServer {
       const low = defaultLow + (count === 0 ? last : last - count + 1);
       reply.addNumber(index, low, low < TWO_32 ? defaultHigh : defaultHigh + 1, counters.epoch);
     }
-    this.#node.handedOutCount += takenCount;
+    this.#node.executor.handedOutCount += takenCount;
     this.#stamp(frame, from, index);
     return index;
   }
@@ -266,41 +264,30 @@ function firstInvalidKey(keys: TextColumn, from: number): number {
   return index;
 }
 
-/** Parses one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
-function requestAt(node: AllocNode, frame: OpsFrame, index: number, located?: CounterLocation): Operation | SeqError {
-  const { uids, keys, counts, floors, kinds, reservationIds } = frame;
+/** Decodes one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
+export function operationAt(node: Locator, frame: OpsFrame, index: number, located?: CounterLocation): LocatedOperation | SeqError {
   try {
-    const count = counts === undefined ? 1 : counts.low(index);
-    if (count !== 0) parseCount(count, RANGE_COUNT_MAX);
-    // No spread here: V8 would give each object its own shape, which costs ten times as much.
-    const { section, slot } =
-      located ?? (keys === undefined ? locate(node.geometry, parseUid(uids.big(index))) : node.locateKey(keys.at(index), frame.routingVersion));
-    const floor = floors === undefined ? 0n : parseFloor(floors.bigFor(index));
-    const kind = kinds?.low(index) ?? OP_KIND.plain;
-    if (kind === OP_KIND.plain) return { section, slot, count, floor };
-    const type = OP_TYPES.get(kind);
-    if (type === undefined || count !== (type === 'reserve' ? 1 : 0))
-      throw new SeqError('INVALID_ARGUMENT', `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`);
-    const id = type === 'stable' ? '' : parseReservationId({ id: reservationIds?.latin1At(index) ?? '', key: keys?.latin1At(index) });
-    return { type, section, slot, count, floor, id };
+    const counter = located ?? node.locate(frame.keys?.at(index) ?? frame.uids.big(index), frame.routingVersion);
+    return checked(decodeOperation(frame, index, counter));
   } catch (error) {
     return refusalOf(error);
   }
 }
 
-/**
- * Returns what identifies a reservation within its counter. It includes the key, because keys that share a slot must
- * not settle each other's reservations. Both texts have one character per byte. Throws INVALID_ARGUMENT for a bad id.
- */
-export function parseReservationId({ id, key }: { readonly id: string; readonly key: string | undefined }): string {
-  if (id.length < 1 || id.length > RESERVATION_ID_BYTES_MAX)
-    throw new SeqError('INVALID_ARGUMENT', `a reservation id must have 1 to ${RESERVATION_ID_BYTES_MAX} bytes, got ${id.length}`);
-  // The byte 0xff never occurs in UTF-8.
-  return key === undefined ? id : `${key}\xff${id}`;
+function decodeOperation({ kinds, counts, floors, reservationIds }: OpsFrame, index: number, counter: CounterLocation): LocatedOperation {
+  const kind = kinds?.low(index) ?? OP_KIND.plain;
+  const count = counts?.low(index) ?? 1;
+  const floor = floors?.bigFor(index) ?? 0n;
+  const id = reservationIds?.latin1At(index) ?? '';
+  if (kind === OP_KIND.plain) return count === 0 ? { type: 'current', counter, floor } : { type: 'next', counter, count, floor };
+  if (kind === OP_KIND.reserve && count === 1) return { type: 'reserve', counter, id, floor };
+  if (kind === OP_KIND.settle && count === 0) return { type: 'settle', counter, id };
+  if (kind === OP_KIND.stable && count === 0) return { type: 'stable', counter, after: 0n, waitMs: 0 };
+  throw new SeqError('INVALID_ARGUMENT', `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`);
 }
 
 /** Builds a reply from answers added in index order and omits redundant columns. All frames reuse one instance. */
-class ReplyBuilder {
+export class ReplyBuilder {
   readonly #epochs = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
   readonly #details = {
     kinds: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
@@ -346,10 +333,24 @@ class ReplyBuilder {
   /** Adds an outcome of the slow path. An error carries `version`, the version of our routing table. */
   add(index: number, outcome: Outcome, version: Version | undefined): void {
     if (outcome instanceof SeqError) return this.addError(index, outcome, version);
-    if ('type' in outcome) return this.#addDetailed(index, outcome);
-    const seq = 'first' in outcome ? outcome.first : outcome.seq;
-    this.addNumber(index, lowOf(seq), highOf(seq), outcome.epoch);
-    if ('exact' in outcome && !outcome.exact) this.#inexact.push(index);
+    switch (outcome.type) {
+      case 'allocation':
+        return this.#addSeq(index, outcome.first, outcome);
+      case 'current':
+        if (!outcome.exact) this.markInexact(index);
+        return this.#addSeq(index, outcome.seq, outcome);
+      case 'reserved':
+        this.#putDetails(RESULT_KIND.reserved, outcome.lastsMs);
+        return this.#addSeq(index, outcome.seq, outcome);
+      case 'settled':
+        this.#putDetails(RESULT_KIND[outcome.outcome], 0);
+        return this.#addSeq(index, outcome.seq, outcome);
+      case 'stability':
+        this.#putDetails(outcome.stable === undefined ? RESULT_KIND.stableUnknown : RESULT_KIND.stable, outcome.latestStableInMs, outcome.stable);
+        return this.#addSeq(index, outcome.latest, outcome);
+      default:
+        return unreachable(outcome);
+    }
   }
 
   /** Marks the number of an operation as only an upper bound. */
@@ -396,20 +397,17 @@ class ReplyBuilder {
     );
   }
 
-  #addDetailed(index: number, outcome: Reserved | Settled | Stability): void {
+  #addSeq(index: number, seq: bigint, { epoch }: Result): void {
+    this.addNumber(index, lowOf(seq), highOf(seq), epoch);
+  }
+
+  /** Sets the details of the answer that is added next. */
+  #putDetails(kind: number, durationMs: number, stable?: bigint): void {
     const { kinds, durationsMs, stables } = this.#details;
     const at = this.#answerCount;
-    const seq = outcome.type === 'stability' ? outcome.latest : outcome.seq;
-    this.addNumber(index, lowOf(seq), highOf(seq), outcome.epoch);
     this.#hasDetails = true;
-    if (outcome.type === 'settled') return kinds.put(at, RESULT_KIND[outcome.outcome]);
-    if (outcome.type === 'reserved') {
-      kinds.put(at, RESULT_KIND.reserved);
-      return durationsMs.put(at, outcome.lastsMs);
-    }
-    const { stable } = outcome;
-    kinds.put(at, stable === undefined ? RESULT_KIND.stableUnknown : RESULT_KIND.stable);
-    durationsMs.put(at, outcome.latestStableInMs);
+    kinds.put(at, kind);
+    durationsMs.put(at, durationMs);
     if (stable !== undefined) stables.put(at, lowOf(stable), highOf(stable));
   }
 

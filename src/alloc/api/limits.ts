@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { TokenBucket } from '../../base/token-bucket.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../model/ids.js';
-import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
+import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import { ADVANCE_MAX } from '../counters/counters.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 

@@ -3,8 +3,9 @@ import type { Clock, Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { SectionId } from '../../model/ids.js';
+import type { Allocation, OperationOf, Result } from '../../model/operation.js';
 import { type AllocNode, cancelled, refusalOf } from '../node.js';
-import type { Allocation, AllocationRequest, Confirmed, Current, Operation, Reserved, Settled, Stability, WaitContext } from '../types.js';
+import type { Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
 
 /** Maximum number of waiting operations over all frames. Further operations are rejected with a retry hint. */
 export const PENDING_OPS_MAX = 100_000;
@@ -17,13 +18,13 @@ export const BATCH_UIDS_PER_TURN = 500;
 /** Retry hint when too many operations are waiting: a few commits. */
 const FULL_RETRY_AFTER_MS = 50;
 
-export type Outcome = Allocation | Current | Reserved | Settled | Stability | SeqError;
+export type Outcome = Result | SeqError;
 
 /** An operation that must wait for a raise or for a moving section. */
 export interface WaitingOp {
   /** The position in its frame or NextMany call. */
   readonly index: number;
-  readonly request: Operation;
+  readonly request: LocatedOperation;
 }
 
 interface SettledOp {
@@ -57,32 +58,30 @@ export class SlowPath {
   }
 
   /** Returns `undefined` if the operation must wait. An operation that failed to parse yields its error. */
-  serve(index: number, request: Operation | SeqError): Outcome | undefined {
+  serve(index: number, request: LocatedOperation | SeqError): Outcome | undefined {
     if (request instanceof SeqError) return request;
-    const outcome = this.#refusals?.get(request.section) ?? this.#attempt(request);
+    const outcome = this.#refusals?.get(request.counter.section) ?? this.#attempt(request);
     if (outcome !== undefined) return outcome;
     if (this.waiting.length >= this.#options.waitingMax) return (this.#tooMany ??= tooManyPending());
     this.waiting.push({ index, request });
     return undefined;
   }
 
-  #attempt(request: Operation): Outcome | undefined {
+  #attempt(request: LocatedOperation): Outcome | undefined {
     const { node, now, confirmed } = this.#options;
     try {
-      if (!('type' in request)) return request.count === 0 ? node.tryCurrent(request, now, confirmed) : node.tryNext(request, now, confirmed);
-      if (request.type === 'reserve') return node.tryReserve(request, now, confirmed);
-      return request.type === 'settle' ? node.trySettle(request, now, confirmed) : node.tryStable(request, now, confirmed);
+      return node.tryServe(request, now, confirmed);
     } catch (error) {
       const refusal = refusalOf(error);
       // An open section may reject one uid and serve the next, so its errors are not shared.
-      if (node.sections.at(request.section)?.isOpen !== true) (this.#refusals ??= new Map()).set(request.section, refusal);
+      if (node.sections.at(request.counter.section)?.isOpen !== true) (this.#refusals ??= new Map()).set(request.counter.section, refusal);
       return refusal;
     }
   }
 }
 
 interface PendingOperationsOptions {
-  readonly node: Pick<AllocNode, 'next' | 'current' | 'reserve' | 'settle' | 'stable'>;
+  readonly node: Pick<AllocNode, 'serve'>;
   readonly waiting: readonly WaitingOp[];
   readonly context: WaitContext;
   /** Set only for a STRICT request. */
@@ -111,8 +110,8 @@ export class PendingOperations {
   async run(): Promise<void> {
     const bySection = new Map<SectionId, WaitingOp[]>();
     for (const op of this.#options.waiting) {
-      const others = bySection.get(op.request.section);
-      if (others === undefined) bySection.set(op.request.section, [op]);
+      const others = bySection.get(op.request.counter.section);
+      if (others === undefined) bySection.set(op.request.counter.section, [op]);
       else others.push(op);
     }
     await Promise.all([...bySection.values()].map((ops) => this.#serveInOrder(ops)));
@@ -142,11 +141,10 @@ export class PendingOperations {
     this.#servedCount = 0;
   }
 
-  #serve(request: Operation): Outcome | Promise<Outcome> {
+  #serve(request: LocatedOperation): Outcome | Promise<Outcome> {
     const { node, context, confirmed } = this.#options;
     try {
-      const plain = request.count === 0 ? 'current' : 'next';
-      const answer = 'type' in request ? node[request.type](request, context, confirmed) : node[plain](request, context, confirmed);
+      const answer = node.serve(request, context, confirmed);
       return answer instanceof Promise ? answer.catch(refusalOf) : answer;
     } catch (error) {
       return refusalOf(error);
@@ -173,7 +171,7 @@ export type BatchItem = Allocation | SeqError;
 interface NextManyOptions {
   readonly node: AllocNode;
   readonly clock: Clock;
-  readonly requests: readonly (AllocationRequest | SeqError)[];
+  readonly requests: readonly (OperationOf<'next', CounterLocation> | SeqError)[];
   readonly context: WaitContext;
   /** Set only for a STRICT call. */
   readonly confirmed?: Confirmed | undefined;
@@ -199,7 +197,8 @@ function toItems(outcomes: readonly (Outcome | undefined)[]): BatchItem[] {
   let aborted: SeqError | undefined;
   return outcomes.map((outcome) => {
     if (outcome === undefined) return (aborted ??= cancelled());
-    assert(outcome instanceof SeqError || 'first' in outcome, 'every operation of NextMany takes a number');
+    if (outcome instanceof SeqError) return outcome;
+    assert(outcome.type === 'allocation', 'every operation of NextMany takes a number');
     return outcome;
   });
 }
@@ -208,7 +207,7 @@ interface LargeBatchOptions<Part> extends Omit<NextManyOptions, 'requests'> {
   readonly workQueue: FairQueue;
   readonly uidCount: number;
   /** Parses the requests with an index in [from, to). */
-  readonly requestsOf: (from: number, to: number) => readonly (AllocationRequest | SeqError)[];
+  readonly requestsOf: (from: number, to: number) => readonly (OperationOf<'next', CounterLocation> | SeqError)[];
   readonly partOf: (items: readonly BatchItem[]) => Part;
 }
 

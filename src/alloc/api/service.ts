@@ -5,14 +5,12 @@ import { FairQueue } from '../../base/scheduler.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
 import type { ActiveAlarms } from '../../model/alarms.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { locate } from '../../model/geometry.js';
-import { parseCount, parseFloor, parseUid } from '../../model/ids.js';
+import { type Cost, costOf, type OperationType, RANGE_COUNT_MAX } from '../../model/operation.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
-import { type Cost, quotaKeyOf } from '../../rpc/auth/authenticator.js';
-import { exchangeCall, type OpsFrame, type OpsServerStream } from '../../rpc/codec/exchange.js';
+import { quotaKeyOf } from '../../rpc/auth/authenticator.js';
+import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
 import { alarmsToWire, callerVersionFromWire, disarm, setMapToWire, versionFromWire, versionToWire } from '../../rpc/codec/model.js';
-import { asIs } from '../../rpc/codec/protobuf.js';
-import { encodeBatch, nextManyCall, type WatchServerStream, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import { encodeBatch, type WatchServerStream, withRoutingTable } from '../../rpc/codec/seq-service.js';
 import {
   AdminServiceService,
   type AllocStatus,
@@ -22,44 +20,31 @@ import {
   type GetStatusResponse,
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
-import {
-  AdvanceKeyRequest,
-  type AdvanceRequest,
-  type AdvanceResponse,
-  CurrentKeyRequest,
-  type CurrentRequest,
-  type CurrentResponse,
-  type GetRouteRequest,
-  type GetRouteResponse,
-  NextKeyRequest,
-  type NextManyItem,
-  NextManyKeysRequest,
-  type NextManyRequest,
-  type NextRequest,
-  type NextResponse,
-  ReserveRequest,
-  type ReserveResponse,
-  RouteServiceService,
-  SeqServiceService,
-  SettleOutcome,
-  SettleRequest,
-  type SettleResponse,
-  StableRequest,
-  type StableResponse,
-  WatchCountersRequest,
-} from '../../rpc/gen/seqsvr/v1/seq.js';
-import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS, UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
-import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
-import { errorToDetail } from '../../rpc/status.js';
+import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
+import type { Handlers, Service } from '../../rpc/server/service.js';
 import { largestSections } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
-import { type AllocNode, refusalOf, starting } from '../node.js';
-import type { Allocation, AllocationRequest, Confirmed, CounterLocation, Current, ReservationRef, WaitContext } from '../types.js';
+import { type AllocNode, starting } from '../node.js';
+import type { Confirmed, LocatedOperation, WaitContext } from '../types.js';
 import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
-import { FrameServer, NO_ROUTING_UPDATE, parseReservationId, type RoutingUpdate, routingUpdateFor } from './frame.js';
+import { FrameServer, NO_ROUTING_UPDATE, type RoutingUpdate, routingUpdateFor } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
 import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
-import { parseAfter, Watchers, WatchStream } from './watch.js';
+import {
+  type BatchRequest,
+  decodeBatch,
+  decodeOperation,
+  encodeItems,
+  encodeResult,
+  handlersOfOperations,
+  locateName,
+  nameOf,
+  namesOf,
+  rejectInvalid,
+  SEQ_SERVICE,
+  type UnaryRequest,
+} from './unary.js';
+import { Watchers, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */
 const SECTIONS_SHOWN_MAX = 100;
@@ -71,34 +56,6 @@ const FRAMES_TURN_MS = 2;
 const DELAYED_CALLS_PER_TURN = 32;
 /** Maximum number of calls waiting for a table. Further calls are served with the current table. */
 const TABLE_WAITERS_MAX = 1_000;
-/** A long poll ends this long before its call's deadline, so that the answer still arrives. */
-const LONG_POLL_MARGIN_MS = 100;
-const ONE_OPERATION: Cost = { opCount: 1, numberCount: 0 };
-const SETTLE_OUTCOMES = {
-  inTime: SettleOutcome.SETTLE_OUTCOME_IN_TIME,
-  late: SettleOutcome.SETTLE_OUTCOME_LATE,
-  unknown: SettleOutcome.SETTLE_OUTCOME_UNKNOWN,
-};
-
-/** The methods of SeqService with the codecs of a server. */
-const seqServiceCalls = {
-  next: withRoutingTable(SeqServiceService.next, 4),
-  nextMany: nextManyCall,
-  current: withRoutingTable(SeqServiceService.current, 4),
-  exchange: exchangeCall,
-  advance: withRoutingTable(SeqServiceService.advance, 3),
-  nextKey: withExactText(withRoutingTable(SeqServiceService.nextKey, 4), NextKeyRequest),
-  nextManyKeys: withExactText({ ...SeqServiceService.nextManyKeys, responseSerialize: asIs }, NextManyKeysRequest),
-  currentKey: withExactText(withRoutingTable(SeqServiceService.currentKey, 4), CurrentKeyRequest),
-  advanceKey: withExactText(withRoutingTable(SeqServiceService.advanceKey, 3), AdvanceKeyRequest),
-  reserve: withExactText(withRoutingTable(SeqServiceService.reserve, 4), ReserveRequest),
-  settle: withExactText(withRoutingTable(SeqServiceService.settle, 4), SettleRequest),
-  stable: withExactText(withRoutingTable(SeqServiceService.stable, 5), StableRequest),
-  watch: withExactText(withRoutingTable(SeqServiceService.watch, 2), WatchCountersRequest),
-};
-
-/** The fields that every unary request of SeqService has. */
-type Versioned = Pick<NextRequest, 'routingVersion' | 'heardVersion'>;
 
 interface ServiceOptions {
   readonly node: AllocNode;
@@ -159,7 +116,7 @@ export class AllocService {
   services(handlers: Handlers): Service[] {
     return [
       handoffService(() => this.#node.sender, handlers),
-      { definition: seqServiceCalls, implementation: this.#seqHandlers(handlers) },
+      { definition: SEQ_SERVICE, implementation: this.#seqHandlers(handlers) },
       {
         definition: { getRoute: withRoutingTable(RouteServiceService.getRoute, 1) },
         implementation: { getRoute: handlers.unary<GetRouteRequest, GetRouteResponse>((request) => this.#getRoute(request)) },
@@ -226,27 +183,21 @@ export class AllocService {
   }
 
   #seqHandlers(handlers: Handlers): Service['implementation'] {
-    const unary = <Request extends Versioned>(answer: (request: Request, context: WaitContext) => unknown, costOf?: (request: Request) => Cost) =>
-      handlers.unary(rejectInvalid(this.#withAdmission(answer, costOf)));
-    const next = unary(this.#next.bind(this), ({ count }) => ({ opCount: 1, numberCount: count === 0 ? 1 : count }));
-    const batch = unary(this.#nextMany.bind(this), (request) => {
-      const { length } = 'keys' in request ? request.keys : request.uids;
-      return { opCount: length, numberCount: length };
+    const single = (type: OperationType) =>
+      rejectInvalid((request: UnaryRequest, context) => {
+        if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf({ type, count: 'count' in request ? Math.max(1, request.count) : 1 }));
+        if (typeof nameOf(request) === 'string') this.#stats.keyOpCount += 1;
+        return this.#afterTable(request, context, () => this.#serve(type, request, context));
+      });
+    const batch = rejectInvalid((request: BatchRequest, context) => {
+      if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf({ type: 'next' }, namesOf(request).length));
+      if ('keys' in request) this.#stats.keyOpCount += request.keys.length;
+      return this.#afterTable(request, context, () => this.#nextMany(request, context));
     });
-    const current = unary(this.#current.bind(this));
-    const advance = unary(this.#advance.bind(this));
     return {
-      next,
-      nextKey: next,
-      nextMany: batch,
-      nextManyKeys: batch,
-      current,
-      currentKey: current,
-      advance,
-      advanceKey: advance,
-      reserve: unary(this.#reserve.bind(this), () => ({ opCount: 1, numberCount: 1 })),
-      settle: unary(this.#settle.bind(this)),
-      stable: unary(this.#stable.bind(this)),
+      ...handlersOfOperations((type) => handlers.unary(single(type))),
+      nextMany: handlers.unary(batch),
+      nextManyKeys: handlers.unary(batch),
       exchange: handlers.duplex<OpsFrame | SeqError, Buffer>((stream) => this.#exchange(stream, handlers)),
       watch: handlers.duplex((stream: WatchServerStream) => this.#watch(stream, handlers)),
     };
@@ -261,9 +212,10 @@ export class AllocService {
       handlers,
       workQueue: this.#workQueue,
       admit: (counter, known) => {
-        this.charge(quotaKey, ONE_OPERATION);
-        return this.#locate(counter?.value, { routingVersion: versionToWire(known) });
+        this.charge(quotaKey, costOf({ type: 'stable' }));
+        return locateName(counter?.value, known, this.#node);
       },
+      routingUpdateFor: (known) => routingUpdateFor(this.#node.routing, known),
       onClosed: (closed) => this.#watchStreams.delete(closed),
     });
     this.#watchStreams.add(watch);
@@ -289,120 +241,36 @@ export class AllocService {
     this.#streams.add(exchange);
   }
 
-  #next(request: NextRequest | NextKeyRequest, context: WaitContext): NextResponse | Promise<NextResponse> {
-    const count = parseCount(request.count === 0 ? 1 : request.count, RANGE_COUNT_MAX);
-    const { section, slot } = this.#locate(uidOrKeyOf(request), request);
-    const operation = { section, slot, count, floor: parseFloor(request.floor) };
-    const taken = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.next(operation, context, confirmed));
-    return andThen(taken, (allocation) => this.#toNextResponse(allocation, request));
+  #serve(type: OperationType, request: UnaryRequest, context: WaitContext): object | Promise<object> {
+    const operation = decodeOperation(type, request, this.#node);
+    const operations = () => [operation];
+    const serve = () => this.#confirmIfStrict(request, operations, context, (confirmed) => this.#node.serve(operation, context, confirmed));
+    const wait = this.#watchers.longPoll(operation, context);
+    return andThen(wait === undefined ? serve() : wait.then(serve), (result) => encodeResult(result, this.#routingUpdateFor(request.routingVersion)));
   }
 
-  #toNextResponse({ first, last, epoch }: Allocation, request: Versioned): NextResponse {
-    const { routing, routingDelta } = this.#routingUpdateFor(request.routingVersion);
-    return { first, last, epoch: BigInt(epoch), routing, routingDelta };
-  }
-
-  #nextMany(request: NextManyRequest | NextManyKeysRequest, context: WaitContext): Buffer | Promise<Buffer> {
-    const { floors } = request;
-    const [noun, names] = 'keys' in request ? ['key', request.keys] : ['uid', request.uids];
-    const { length } = names;
-    if (length > UIDS_PER_REQUEST_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
-    if (floors.length !== 0 && floors.length !== length)
-      throw new SeqError('INVALID_ARGUMENT', `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`);
-    const requestsOf = (from: number, to: number): (AllocationRequest | SeqError)[] =>
-      names.slice(from, to).map((name, at) => this.#parseBatchItem(name, floors[from + at] ?? 0n, request));
-    const partOf = (items: readonly BatchItem[]): Uint8Array => encodeBatch({ items: items.map((item) => this.#toWireItem(item)) });
-    const sections = this.#isStrictCall(request)
-      ? requestsOf(0, length).flatMap((operation) => (operation instanceof SeqError ? [] : [operation]))
-      : [];
-    const parts = this.#confirmIfStrict<Uint8Array[]>(request, sections, context, (confirmed) => {
+  #nextMany(request: BatchRequest, context: WaitContext): Buffer | Promise<Buffer> {
+    const requestsOf = decodeBatch(request, this.#node);
+    const { length } = namesOf(request);
+    const partOf = (items: readonly BatchItem[]): Uint8Array => encodeItems(items, this.#node.table?.version);
+    const decodeAll = () => requestsOf(0, length);
+    const parts = this.#confirmIfStrict<Uint8Array[]>(request, decodeAll, context, (confirmed) => {
       const options = { node: this.#node, clock: this.#clock, context, confirmed };
       if (length > BATCH_UIDS_PER_TURN) return nextManyInTurns({ ...options, workQueue: this.#workQueue, uidCount: length, requestsOf, partOf });
-      return andThen(nextMany({ ...options, requests: requestsOf(0, length) }), (items) => [partOf(items)]);
+      return andThen(nextMany({ ...options, requests: decodeAll() }), (items) => [partOf(items)]);
     });
     return andThen(parts, (encoded) => Buffer.concat([...encoded, encodeBatch(this.#routingUpdateFor(request.routingVersion))]));
   }
 
-  #toWireItem(item: BatchItem): NextManyItem {
-    if (item instanceof SeqError) return { seq: 0n, epoch: 0n, error: errorToDetail(item, this.#node.table?.version) };
-    return { seq: item.first, epoch: BigInt(item.epoch), error: undefined };
-  }
-
-  #current(request: CurrentRequest | CurrentKeyRequest, context: WaitContext): CurrentResponse | Promise<CurrentResponse> {
-    const toResponse = ({ seq, exact, epoch }: Current): CurrentResponse => ({
-      seq,
-      exact,
-      epoch: BigInt(epoch),
-      ...this.#routingUpdateFor(request.routingVersion),
-    });
-    const operation = { ...this.#locate(uidOrKeyOf(request), request), floor: parseFloor(request.floor) };
-    const current = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.current(operation, context, confirmed));
-    return andThen(current, toResponse);
-  }
-
-  #advance(request: AdvanceRequest | AdvanceKeyRequest, context: WaitContext): AdvanceResponse | Promise<AdvanceResponse> {
-    if (request.to === 0n) throw new SeqError('INVALID_ARGUMENT', 'the target of an advance must be in [1, 2^63-1], got 0');
-    const toResponse = ({ seq, epoch }: Current): AdvanceResponse => ({
-      seq,
-      epoch: BigInt(epoch),
-      ...this.#routingUpdateFor(request.routingVersion),
-    });
-    const operation = { ...this.#locate(uidOrKeyOf(request), request), to: request.to };
-    const advanced = this.#confirmIfStrict({ strict: false }, [operation], context, (confirmed) => this.#node.advance(operation, context, confirmed));
-    return andThen(advanced, toResponse);
-  }
-
-  #reserve(request: ReserveRequest, context: WaitContext): ReserveResponse | Promise<ReserveResponse> {
-    const operation = { ...this.#parseReservation(request), floor: parseFloor(request.floor) };
-    const reserved = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.reserve(operation, context, confirmed));
-    return andThen(reserved, ({ seq, lastsMs, epoch }) => ({
-      seq,
-      lastsMs,
-      epoch: BigInt(epoch),
-      ...this.#routingUpdateFor(request.routingVersion),
-    }));
-  }
-
-  #settle(request: SettleRequest, context: WaitContext): SettleResponse | Promise<SettleResponse> {
-    const operation = this.#parseReservation(request);
-    const settled = this.#confirmIfStrict(request, [operation], context, (confirmed) => this.#node.settle(operation, context, confirmed));
-    return andThen(settled, ({ outcome, seq, epoch }) => ({
-      outcome: SETTLE_OUTCOMES[outcome],
-      seq,
-      epoch: BigInt(epoch),
-      ...this.#routingUpdateFor(request.routingVersion),
-    }));
-  }
-
-  #stable(request: StableRequest, context: WaitContext): StableResponse | Promise<StableResponse> {
-    const counter = this.#locate(request.counter?.value, request);
-    const deadlineMs = Math.min(this.#clock.nowMs() + Math.min(request.waitMs, STABLE_WAIT_MAX_MS), context.deadlineMs - LONG_POLL_MARGIN_MS);
-    const wait = this.#watchers.waitUntilAbove(counter, parseAfter(request.after), { deadlineMs, isCancelled: () => context.isCancelled() });
-    const read = () => this.#confirmIfStrict(request, [counter], context, (confirmed) => this.#node.stable(counter, context, confirmed));
-    return andThen(wait === undefined ? read() : wait.then(read), ({ stable, latest, latestStableInMs, epoch }) => ({
-      stable,
-      latest,
-      latestStableInMs,
-      epoch: BigInt(epoch),
-      ...this.#routingUpdateFor(request.routingVersion),
-    }));
-  }
-
-  /**
-   * Wraps a unary handler. It charges `costOf(request)` to the caller's quota. If the caller knows of a newer table,
-   * that table is about to arrive, so the call waits briefly for it.
-   */
-  #withAdmission<Request extends Versioned, Response>(
-    answer: (request: Request, context: WaitContext) => Response | Promise<Response>,
-    costOf: (request: Request) => Cost = () => ONE_OPERATION,
-  ): (request: Request, context: CallContext) => Response | Promise<Response> {
-    return (request, context) => {
-      if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf(request));
-      this.#stats.keyOpCount += keyCountOf(request);
-      const tableWait = request.heardVersion === undefined ? undefined : this.#waitForTable(versionFromWire(request.heardVersion), context);
-      const answered = tableWait === undefined ? answer(request, context) : tableWait.then(() => answer(request, context));
-      return answered instanceof Promise ? this.#unaryQueue.paced(answered) : answered;
-    };
+  /** Answers a unary call. If its caller knows of a newer table, that is about to arrive, so the call waits briefly. */
+  #afterTable<Response>(
+    { heardVersion }: UnaryRequest | BatchRequest,
+    context: WaitContext,
+    answer: () => Response | Promise<Response>,
+  ): Response | Promise<Response> {
+    const tableWait = heardVersion === undefined ? undefined : this.#waitForTable(versionFromWire(heardVersion), context);
+    const answered = tableWait === undefined ? answer() : tableWait.then(answer);
+    return answered instanceof Promise ? this.#unaryQueue.paced(answered) : answered;
   }
 
   #quotaOf(quotaKey: string | undefined): Quota | undefined {
@@ -449,63 +317,19 @@ export class AllocService {
 
   /** Calls `answer` immediately, or for a STRICT call after the ownership of its sections is confirmed. */
   #confirmIfStrict<Answer>(
-    call: { readonly strict: boolean },
-    operations: readonly Pick<AllocationRequest, 'section'>[],
+    request: UnaryRequest | BatchRequest,
+    operations: () => readonly (LocatedOperation | SeqError)[],
     context: WaitContext,
     answer: (confirmed: Confirmed | undefined) => Answer | Promise<Answer>,
   ): Answer | Promise<Answer> {
-    if (!this.#isStrictCall(call)) return answer(undefined);
-    return this.#node.confirm(new Set(operations.map(({ section }) => section)), context).then(answer);
-  }
-
-  #isStrictCall({ strict }: { readonly strict: boolean }): boolean {
-    return strict || this.#isStrict;
-  }
-
-  /** Finds the counter of a uid, which is a bigint, or of a key, which is a string. */
-  #locate(name: bigint | string | undefined, { routingVersion }: Pick<Versioned, 'routingVersion'>): CounterLocation {
-    if (typeof name === 'bigint') return locate(this.#node.geometry, parseUid(name));
-    if (name === undefined) throw new SeqError('INVALID_ARGUMENT', 'a request must have a uid or a key, got neither');
-    return this.#node.locateKey(Buffer.from(name), callerVersionFromWire(routingVersion));
-  }
-
-  #parseReservation(request: ReserveRequest | SettleRequest): ReservationRef {
-    const { counter, id } = request;
-    const { section, slot } = this.#locate(counter?.value, request);
-    const bytesOf = (text: string): string => Buffer.from(text).toString('latin1');
-    return { section, slot, id: parseReservationId({ id: bytesOf(id), key: counter?.$case === 'key' ? bytesOf(counter.value) : undefined }) };
-  }
-
-  /** Returns the error so that an invalid uid or key does not fail the rest of its batch. */
-  #parseBatchItem(name: bigint | string, floor: bigint, request: Versioned): AllocationRequest | SeqError {
-    try {
-      // No spread here, for speed: V8 would give each object its own shape.
-      const { section, slot } = this.#locate(name, request);
-      return { section, slot, count: 1, floor: parseFloor(floor) };
-    } catch (error) {
-      return refusalOf(error);
-    }
+    if (!this.#isStrict && !('strict' in request && request.strict)) return answer(undefined);
+    const sections = operations().flatMap((operation) => (operation instanceof SeqError ? [] : [operation.counter.section]));
+    return this.#node.confirm(new Set(sections), context).then(answer);
   }
 
   #routingUpdateFor(version: common.Version | undefined): RoutingUpdate {
     return routingUpdateFor(this.#node.routing, callerVersionFromWire(version)) ?? NO_ROUTING_UPDATE;
   }
-}
-
-function uidOrKeyOf(request: { readonly uid: bigint } | { readonly key: string }): bigint | string {
-  return 'key' in request ? request.key : request.uid;
-}
-
-function keyCountOf({ key, keys, counter }: Versioned & Partial<NextKeyRequest & NextManyKeysRequest & StableRequest>): number {
-  return keys?.length ?? Number(key !== undefined || counter?.$case === 'key');
-}
-
-/** Wraps a handler whose decoder returns a SeqError in place of an invalid request. */
-function rejectInvalid<Request extends object, Response>(answer: (request: Request, context: CallContext) => Response) {
-  return (request: Request | SeqError, context: CallContext): Response => {
-    if (request instanceof SeqError) throw request;
-    return answer(request, context);
-  };
 }
 
 /** Maps a value that may be a promise. An immediate value stays synchronous. */

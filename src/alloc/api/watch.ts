@@ -1,7 +1,7 @@
 import { type Clock, every, type Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
-import { SEQ_MAX } from '../../model/ids.js';
+import { parseAfter, type Stability } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
@@ -11,8 +11,8 @@ import type { Handlers } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import { type AllocNode, refusalOf } from '../node.js';
 import { addressOf } from '../readers/stability.js';
-import type { CounterLocation, Stability, WaitContext } from '../types.js';
-import { NO_ROUTING_UPDATE, routingUpdateFor } from './frame.js';
+import type { CounterLocation, LocatedOperation, WaitContext } from '../types.js';
+import { NO_ROUTING_UPDATE, type RoutingUpdate } from './frame.js';
 
 /** Maximum watches and long polls of one AllocSvr. Further ones are rejected with a retry hint. */
 const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;
@@ -32,6 +32,14 @@ export const UNSPREAD_WATCHES_MAX = 100;
  * that looks idle may have a record from just before the takeover.
  */
 const SPREAD_STEP_MS = 1;
+/** A long poll ends this long before its call's deadline, so that the answer still arrives. */
+const LONG_POLL_MARGIN_MS = 100;
+
+/** What watches need from their node. */
+export interface WatchedNode extends Pick<AllocNode, 'table' | 'stability' | 'executor' | 'tryServe'> {
+  readonly guard: Pick<AllocNode['guard'], 'refusalAt' | 'isServingAt'>;
+  readonly sections: Pick<AllocNode['sections'], 'at'>;
+}
 
 /** A watch or a long poll. */
 interface Watcher {
@@ -42,7 +50,7 @@ interface Watcher {
 
 /** Wakes the watches and long polls of an AllocSvr: right after a settle, and otherwise from one timer. */
 export class Watchers {
-  readonly #node: AllocNode;
+  readonly #node: WatchedNode;
   readonly #clock: Clock;
   readonly #stats: { watchCount: number };
   readonly #all = new Set<Watcher>();
@@ -54,11 +62,11 @@ export class Watchers {
   readonly #due = new Set<Set<Watcher>>();
   #spread = { count: 0, lastAtMs: Number.NEGATIVE_INFINITY };
 
-  constructor({ node, clock, stats }: { readonly node: AllocNode; readonly clock: Clock; readonly stats: { watchCount: number } }) {
+  constructor({ node, clock, stats }: { readonly node: WatchedNode; readonly clock: Clock; readonly stats: { watchCount: number } }) {
     this.#node = node;
     this.#clock = clock;
     this.#stats = stats;
-    node.onSettled = (counter) => this.#onSettled(counter);
+    node.executor.onSettled = (counter) => this.#onSettled(counter);
   }
 
   /** Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
@@ -86,19 +94,22 @@ export class Watchers {
   /** Returns a counter's stability, the reason why this node cannot tell, or `undefined` while its section moves. */
   read(counter: CounterLocation, now: Instant): Stability | SeqError | undefined {
     try {
-      return this.#node.tryStable(counter, now);
+      return this.#node.tryServe({ type: 'stable', counter, after: 0n, waitMs: 0 }, now);
     } catch (error) {
       return refusalOf(error);
     }
   }
 
   /**
-   * Waits until the stable number is above `after`, the counter cannot be served, or the context ends. Returns
-   * `undefined` if no wait is needed. The caller must then read the counter again. Rejects like add().
+   * Waits until the number that a `stable` operation asks for is above its cursor, the counter cannot be served, or the
+   * time is up. Returns `undefined` if the operation needs no wait. The caller then serves it. Rejects like add().
    */
-  waitUntilAbove(counter: CounterLocation, after: bigint, context: WaitContext): Promise<void> | undefined {
+  longPoll(operation: LocatedOperation, context: WaitContext): Promise<void> | undefined {
+    if (operation.type !== 'stable') return undefined;
+    const { counter, after, waitMs } = operation;
+    const deadlineMs = Math.min(this.#clock.nowMs() + waitMs, context.deadlineMs - LONG_POLL_MARGIN_MS);
     const isOver = (now: Instant): boolean => {
-      if (context.isCancelled() || now.monoMs >= context.deadlineMs) return true;
+      if (context.isCancelled() || now.monoMs >= deadlineMs) return true;
       const answer = this.read(counter, now);
       return answer instanceof SeqError || (answer?.stable ?? 0n) > after;
     };
@@ -111,7 +122,7 @@ export class Watchers {
       };
       const watcher: Watcher = { counter, check: (now) => (isOver(now) ? finish() : undefined) };
       this.add(watcher);
-      const cancelTimer = this.#clock.after(context.deadlineMs - this.#clock.nowMs(), finish);
+      const cancelTimer = this.#clock.after(deadlineMs - this.#clock.nowMs(), finish);
     });
   }
 
@@ -158,7 +169,7 @@ export class Watchers {
 }
 
 interface WatchStreamOptions {
-  readonly node: AllocNode;
+  readonly node: WatchedNode;
   readonly watchers: Watchers;
   readonly clock: Clock;
   readonly handlers: Handlers;
@@ -166,6 +177,8 @@ interface WatchStreamOptions {
   readonly workQueue: FairQueue;
   /** Charges the start of a watch to the caller's quota and finds its counter. Throws a SeqError to reject it. */
   readonly admit: (counter: WatchedCounter['counter'], known: Version) => CounterLocation;
+  /** Returns `undefined` if the caller's table is up to date. */
+  readonly routingUpdateFor: (known: Version) => RoutingUpdate | undefined;
   readonly onClosed: (stream: WatchStream) => void;
 }
 
@@ -266,9 +279,11 @@ export class WatchStream {
     if (this.#watches.size >= WATCHES_PER_STREAM_MAX) throw tooManyWatches('a stream', WATCHES_PER_STREAM_MAX);
     const refusal = node.guard.refusalAt(now);
     if (refusal !== undefined) throw refusal;
+    // The key is left out, because it may take more memory than the rest of the watch.
+    const { section, slot } = admit(counter, this.#knownVersion);
     const watch: Watch = {
       id,
-      counter: admit(counter, this.#knownVersion),
+      counter: { section, slot },
       after: parseAfter(after),
       latest: undefined,
       sentAtMs: Number.NEGATIVE_INFINITY,
@@ -324,7 +339,7 @@ export class WatchStream {
   }
 
   #maySendAt(now: Instant): boolean {
-    return !this.#isFull && this.#options.node.isServingAt(now);
+    return !this.#isFull && this.#options.node.guard.isServingAt(now);
   }
 
   #emit(event: WatchEvent): void {
@@ -338,9 +353,9 @@ export class WatchStream {
   }
 
   #send(): void {
-    const { routing } = this.#options.node;
-    const update = routingUpdateFor(routing, this.#knownVersion);
-    if (update !== undefined && routing.table !== undefined) this.#knownVersion = routing.table.version;
+    const { node, routingUpdateFor } = this.#options;
+    const update = routingUpdateFor(this.#knownVersion);
+    if (update !== undefined && node.table !== undefined) this.#knownVersion = node.table.version;
     const events = this.#events;
     this.#events = [];
     if (!this.#stream.write({ events, ...(update ?? NO_ROUTING_UPDATE) })) this.#isFull = true;
@@ -361,12 +376,6 @@ function hasNews(watch: Watch, { stable = 0n, latest }: Stability, nowMs: number
   if (latest === watch.latest) return stable > watch.after && nowMs >= watch.quietUntilMs;
   watch.risenAtMs ??= nowMs;
   return stable > watch.after || nowMs - watch.risenAtMs >= LATEST_DELAY_MS;
-}
-
-/** Throws INVALID_ARGUMENT for a cursor that no counter can reach. */
-export function parseAfter(after: bigint): bigint {
-  if (after > SEQ_MAX) throw new SeqError('INVALID_ARGUMENT', `after must be in [0, 2^63-1], got ${after}`);
-  return after;
 }
 
 function tooManyWatches(holder: string, max: number): SeqError {

@@ -2,8 +2,9 @@ import type { Instant } from '../../base/clock.js';
 import { UIDS_PER_SECTION_MAX } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
 import { longestMs } from '../../model/lease.js';
+import type { Reserved, Settled, SettleOutcome, Stability } from '../../model/operation.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
-import type { CounterLocation, Reserved, Settled, SettleOutcome, Stability } from '../types.js';
+import type { CounterLocation } from '../types.js';
 import { type ReservationName, SettledLog } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
 

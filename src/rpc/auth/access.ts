@@ -1,4 +1,5 @@
 import { SeqError } from '../../base/errors.js';
+import { OPERATIONS } from '../../model/operation.js';
 
 /**
  * The roles of callers. A `client` requests numbers. `alloc` and `store` are the cluster's own nodes. An `admin`
@@ -24,8 +25,11 @@ export interface Rule {
   readonly isSelfOnly?: true;
 }
 
-// An AllocSvr is also a client, because its HTTP gateway forwards requests to other AllocSvrs.
-const NUMBERS: Rule = { roles: ['client', 'alloc', 'admin'], isAudited: false };
+/** A frame may hold any operation, so a stream needs the right to all of them. */
+const ALL_OPERATIONS: Rule = {
+  roles: ROLES.filter((role) => Object.values(OPERATIONS).every(({ roles }) => roles.some((allowed) => allowed === role))),
+  isAudited: false,
+};
 const ROUTES: Rule = { roles: ['client', 'alloc', 'store', 'admin', 'monitor'], isAudited: false };
 const ALLOCS_ONLY: Rule = { roles: ['alloc'], isAudited: false, isSelfOnly: true };
 const STORES_ONLY: Rule = { roles: ['store'], isAudited: false };
@@ -39,8 +43,10 @@ const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 
 /** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
 export const ACCESS: ReadonlyMap<string, Rule> = new Map([
-  ...rows('seqsvr.v1.SeqService', NUMBERS, ['Next', 'NextMany', 'Current', 'Advance', 'Exchange']),
-  ...rows('seqsvr.v1.SeqService', NUMBERS, ['NextKey', 'NextManyKeys', 'CurrentKey', 'AdvanceKey', 'Reserve', 'Settle', 'Stable', 'Watch']),
+  ...Object.values(OPERATIONS).flatMap(({ roles, methods }) => rows('seqsvr.v1.SeqService', { roles, isAudited: false }, Object.values(methods))),
+  ...rows('seqsvr.v1.SeqService', { roles: OPERATIONS.next.roles, isAudited: false }, ['NextMany', 'NextManyKeys']),
+  ...rows('seqsvr.v1.SeqService', { roles: OPERATIONS.stable.roles, isAudited: false }, ['Watch']),
+  ...rows('seqsvr.v1.SeqService', ALL_OPERATIONS, ['Exchange']),
   ...rows('seqsvr.v1.RouteService', ROUTES, ['GetRoute']),
   ...rows('seqsvr.v1.StoreService', ALLOCS_ONLY, [
     'Register',

@@ -104,7 +104,7 @@ function decoded<Message>(type: { decode(bytes: Uint8Array): Message }, payload:
 function serve(node: AllocNode, clock: VirtualClock, last: Map<number, bigint>): void {
   for (const section of [0, 1, 2, 3]) {
     outcomeOf(() => {
-      const taken = node.tryNext({ section: toSectionId(section), slot: 5 as Slot, count: 1, floor: 0n }, clock.now());
+      const taken = node.tryServe({ type: 'next', counter: { section: toSectionId(section), slot: 5 as Slot }, count: 1, floor: 0n }, clock.now());
       if (taken === undefined) return undefined;
       mustHold(taken.first > (last.get(section) ?? 0n) || taken.epoch > 1, 'every number is greater than every one that was returned before');
       last.set(section, taken.last);

@@ -1,9 +1,10 @@
 import { expect } from 'chai';
 import type { AllocEvent } from '../../../src/alloc/events.js';
 import { AllocNode } from '../../../src/alloc/node.js';
-import type { Current, WaitContext, Allocation } from '../../../src/alloc/types.js';
+import type { WaitContext } from '../../../src/alloc/types.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { AllocId, Epoch, SectionId, Slot } from '../../../src/model/ids.js';
+import type { Allocation, Current } from '../../../src/model/operation.js';
 import { NO_SETS } from '../../../src/model/sets.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -35,15 +36,15 @@ describe('AllocNode', () => {
   };
   const context = (waitMs = 1000): WaitContext => ({ deadlineMs: clock.nowMs() + waitMs, isCancelled: () => false });
   const request = (section: number, { slot = 0, count = 1, floor = 0n } = {}) => ({
-    section: section as SectionId,
-    slot: slot as Slot,
+    type: 'next' as const,
+    counter: { section: section as SectionId, slot: slot as Slot },
     count,
     floor,
   });
   /** The first number, or the error code. Never waits: a call that would is a failure of the test. */
   const next = (section: number, options = {}): bigint | string => {
     try {
-      const taken = node.next(request(section, options), context());
+      const taken = node.serve(request(section, options), context());
       if (taken instanceof Promise) throw new Error('it waits');
       return taken.first;
     } catch (error) {
@@ -53,7 +54,7 @@ describe('AllocNode', () => {
   };
   const refusal = (section: number, options = {}): SeqError => {
     try {
-      void node.next(request(section, options), context());
+      void node.serve(request(section, options), context());
     } catch (error) {
       if (SeqError.is(error)) return error;
       throw error;
@@ -63,16 +64,16 @@ describe('AllocNode', () => {
   /** The call's outcome, for a call that may wait. */
   const later = async (section: number, options = {}, waitMs = 1000): Promise<bigint | string> => {
     try {
-      return (await node.next(request(section, options), context(waitMs))).first;
+      return (await node.serve(request(section, options), context(waitMs))).first;
     } catch (error) {
       if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
       throw error;
     }
   };
-  const current = (section: number, slot = 0): Current => {
-    const answer = node.current({ section: section as SectionId, slot: slot as Slot, floor: 0n }, context());
+  const current = (section: number, slot = 0): Omit<Current, 'type'> => {
+    const answer = node.serve({ type: 'current', counter: { section: section as SectionId, slot: slot as Slot }, floor: 0n }, context());
     if (answer instanceof Promise) throw new Error('it waits');
-    return answer;
+    return { seq: answer.seq, exact: answer.exact, epoch: answer.epoch };
   };
   /** AllocSvr b fetches the counters, as the successor of a planned move does. */
   const handOff = (section: number, allocId = 'b', epoch = 1): Promise<void> => {
@@ -449,7 +450,7 @@ describe('AllocNode', () => {
       await started(0);
       store.held.add('raise');
       next(0, { count: 100 });
-      const waiting = Promise.resolve(node.next(request(0), { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true })).catch(
+      const waiting = Promise.resolve(node.serve(request(0), { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true })).catch(
         (error: SeqError) => error.code,
       );
       await clock.settle();
@@ -572,7 +573,7 @@ describe('AllocNode', () => {
       const wait = context(waitMs);
       try {
         const confirmed = await node.confirm(new Set([section as SectionId]), wait);
-        return (await node.next(request(section, { count }), wait, confirmed)).first;
+        return (await node.serve(request(section, { count }), wait, confirmed)).first;
       } catch (error) {
         if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
         throw error;
@@ -708,19 +709,19 @@ describe('AllocNode', () => {
       store.held.clear();
       store.deliver('confirm');
       const place = { section: 0 as SectionId, slot: 0 as Slot };
-      expect(await node.advance({ ...place, to: 50n }, context(), await confirmed)).to.include({ seq: 50n });
-      expect(await node.current({ ...place, floor: 0n }, context(), await confirmed)).to.include({ seq: 50n });
+      expect(await node.serve({ type: 'advance', counter: place, to: 50n }, context(), await confirmed)).to.include({ seq: 50n });
+      expect(await node.serve({ type: 'current', counter: place, floor: 0n }, context(), await confirmed)).to.include({ seq: 50n });
       store.assign('b', 0);
       const lost = await settled(node.confirm(new Set([0 as SectionId]), context()));
-      expect(() => node.current({ ...place, floor: 0n }, context(), lost)).to.throw('not ours any more');
-      expect(() => node.advance({ ...place, to: 60n }, context(), lost)).to.throw('not ours any more');
+      expect(() => node.serve({ type: 'current', counter: place, floor: 0n }, context(), lost)).to.throw('not ours any more');
+      expect(() => node.serve({ type: 'advance', counter: place, to: 60n }, context(), lost)).to.throw('not ours any more');
     });
   });
 
   describe('advance', () => {
     const advance = async (to: bigint, waitMs = 1000): Promise<bigint | string> => {
       try {
-        return (await node.advance({ section: 0 as SectionId, slot: 0 as Slot, to }, context(waitMs))).seq;
+        return (await node.serve({ type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to }, context(waitMs))).seq;
       } catch (error) {
         if (SeqError.is(error)) return error.definite ? error.code : `${error.code}?`;
         throw error;
@@ -759,7 +760,10 @@ describe('AllocNode', () => {
       store.held.add('raise');
       const late = advance(5_000n, 200);
       const gone = Promise.resolve(
-        node.advance({ section: 0 as SectionId, slot: 0 as Slot, to: 5_000n }, { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true }),
+        node.serve(
+          { type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to: 5_000n },
+          { deadlineMs: clock.nowMs() + 1000, isCancelled: () => true },
+        ),
       ).catch((error: SeqError) => error.code);
       await clock.elapse(200);
       expect(await late).to.equal('TIMEOUT');
@@ -988,7 +992,7 @@ describe('AllocNode', () => {
     await started(0);
     let last: Allocation | undefined;
     for (let call = 0; call < 20_000; call++) {
-      const taken = node.next(request(0), context());
+      const taken = node.serve(request(0), context());
       if (taken instanceof Promise) throw new Error('it waits');
       expect(taken.first).to.equal((last?.last ?? 0n) + 1n);
       last = taken;

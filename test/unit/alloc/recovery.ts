@@ -35,6 +35,10 @@ export async function expectRecovery({ node, store, clock, service }: Parts, ...
 async function strictCallWithRaise(node: AllocNode, clock: VirtualClock): Promise<void> {
   const context = { deadlineMs: clock.nowMs() + 5_000, isCancelled: () => false };
   const confirmed = await node.confirm(new Set([SPARE_SECTION]), context);
-  const { first, last } = await node.next({ section: SPARE_SECTION, slot: 0 as Slot, count: 500, floor: 0n }, context, confirmed);
+  const { first, last } = await node.serve(
+    { type: 'next', counter: { section: SPARE_SECTION, slot: 0 as Slot }, count: 500, floor: 0n },
+    context,
+    confirmed,
+  );
   expect(last - first).to.equal(499n);
 }

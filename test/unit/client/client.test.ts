@@ -135,9 +135,9 @@ describe('client/client', () => {
     expect((await client.current(5, { floor: 2n ** 40n + 3n })).seq).to.equal(2n ** 40n + 3n);
     const error = await client.next(5, { floor: 2n ** 41n, timeoutMs: 50 }).catch((caught: SeqError) => caught);
     expect(error)
-      .to.include({ code: 'TIMEOUT', definite: true })
+      .to.include({ code: 'UNAVAILABLE', definite: true })
       .and.to.have.property('message')
-      .that.includes(`floor ${2n ** 41n} is above`);
+      .that.includes(`the caller has seen ${2n ** 41n}`);
     for (const floor of [-1n, 2n ** 63n, 5, '5', null]) {
       const refused = await client.next(5, { floor: floor as bigint }).catch((caught: SeqError) => caught);
       expect(refused, String(floor)).to.include({ code: 'INVALID_ARGUMENT' });

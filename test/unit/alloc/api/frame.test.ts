@@ -1,6 +1,5 @@
 import { expect } from 'chai';
 import { FrameServer } from '../../../../src/alloc/api/frame.js';
-import type { AllocationRequest } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { type Geometry, locate } from '../../../../src/model/geometry.js';
 import { parseUid } from '../../../../src/model/ids.js';
@@ -75,9 +74,9 @@ function randomOp(random: SeededRandom, { firstUid, lastUid }: Geometry, base: b
 function unary({ node, clock }: ExchangeFixture, { uid, count = 1, floor = 0n }: Op): bigint | string {
   try {
     if (count > 1_000_000 || floor >= 2n ** 63n) return 'INVALID_ARGUMENT';
-    const request: AllocationRequest = { ...locate(node.geometry, parseUid(uid)), count, floor };
-    if (count !== 0) return node.tryNext(request, clock.now())?.first ?? 'waits';
-    const current = node.tryCurrent(request, clock.now());
+    const counter = locate(node.geometry, parseUid(uid));
+    if (count !== 0) return node.tryServe({ type: 'next', counter, count, floor }, clock.now())?.first ?? 'waits';
+    const current = node.tryServe({ type: 'current', counter, floor }, clock.now());
     if (current === undefined) return 'waits';
     return current.exact ? current.seq : `~${current.seq}`;
   } catch (error) {

@@ -54,7 +54,7 @@ describe('keys on an AllocSvr', () => {
 
     it('take the fast path once their section is open', async () => {
       await fixture.frame([{ on: 'a' }]);
-      fixture.node.tryNext = () => expect.fail('the slow path was taken');
+      fixture.node.tryServe = () => expect.fail('the slow path was taken');
       expect(await fixture.frame([{ on: 'a' }, { on: 'a', floor: 2n }])).to.deep.equal([2n, 3n]);
     });
 

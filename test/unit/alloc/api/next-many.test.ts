@@ -1,28 +1,36 @@
 import { expect } from 'chai';
 import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from '../../../../src/alloc/api/pending-operations.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
-import type { AllocationRequest } from '../../../../src/alloc/types.js';
+import type { CounterLocation } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { FairQueue } from '../../../../src/base/scheduler.js';
 import type { AllocId, SectionId, Slot } from '../../../../src/model/ids.js';
+import type { OperationOf } from '../../../../src/model/operation.js';
 import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 import { FakeStore, UNKNOWN } from '../fake-store.js';
 import { expectRecovery } from '../recovery.js';
+
+type Next = OperationOf<'next', CounterLocation>;
 
 describe('nextMany', () => {
   let clock: VirtualClock;
   let store: FakeStore;
   let node: AllocNode;
 
-  const request = (section: number, slot = 0): AllocationRequest => ({ section: section as SectionId, slot: slot as Slot, count: 1, floor: 0n });
-  const run = async (...requests: (AllocationRequest | SeqError)[]): Promise<(bigint | string)[]> => {
+  const request = (section: number, slot = 0): Next => ({
+    type: 'next',
+    counter: { section: section as SectionId, slot: slot as Slot },
+    count: 1,
+    floor: 0n,
+  });
+  const run = async (...requests: (Next | SeqError)[]): Promise<(bigint | string)[]> => {
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
     const items = await nextMany({ node, clock, requests, context });
     return items.map((item) => (item instanceof SeqError ? item.code : item.first));
   };
 
-  const inPieces = (requests: readonly AllocationRequest[]) => ({
+  const inPieces = (requests: readonly Next[]) => ({
     uidCount: requests.length,
     requestsOf: (from: number, to: number) => requests.slice(from, to),
     partOf: (items: readonly BatchItem[]) => items,
@@ -111,7 +119,7 @@ describe('nextMany', () => {
     store.sections[1]!.owner = 'b';
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
     const requests = [request(0), request(1), request(0), request(2), request(1, 3)];
-    const confirming = node.confirm(new Set(requests.map(({ section }) => section)), context);
+    const confirming = node.confirm(new Set(requests.map(({ counter }) => counter.section)), context);
     await clock.settle();
     const confirmed = await confirming;
     const items = await nextMany({ node, clock, requests, context, confirmed });

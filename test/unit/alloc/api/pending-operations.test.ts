@@ -1,9 +1,10 @@
 import { expect } from 'chai';
 import { PendingOperations, type WaitingOp } from '../../../../src/alloc/api/pending-operations.js';
-import type { Allocation } from '../../../../src/alloc/types.js';
+import type { AllocNode } from '../../../../src/alloc/node.js';
 import { systemClock } from '../../../../src/base/clock.js';
 import { FairQueue } from '../../../../src/base/scheduler.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
+import type { Allocation } from '../../../../src/model/operation.js';
 
 const FRAMES = 30;
 
@@ -11,9 +12,8 @@ describe('pending operations', () => {
   it('of many frames that wait for one thing go on one frame in a turn, so that others are served between them', async () => {
     let raise = (): void => undefined;
     const raised = new Promise<void>((resolve) => (raise = resolve));
-    const taken: Allocation = { first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };
-    const unused = (): never => expect.fail('only next is called');
-    const node = { next: () => raised.then(() => taken), current: unused, reserve: unused, settle: unused, stable: unused };
+    const taken: Allocation = { type: 'allocation', first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };
+    const node = { serve: (() => raised.then(() => taken)) as AllocNode['serve'] };
     // Turns of the real event loop, and no time: what is counted does not depend on how fast they are.
     let turn = 0;
     let isOver = false;
@@ -23,7 +23,9 @@ describe('pending operations', () => {
     };
     systemClock.defer(count);
     const answeredIn: number[] = [];
-    const waiting: WaitingOp[] = [{ index: 0, request: { section: 0 as SectionId, slot: 0 as Slot, count: 1, floor: 0n } }];
+    const waiting: WaitingOp[] = [
+      { index: 0, request: { type: 'next', counter: { section: 0 as SectionId, slot: 0 as Slot }, count: 1, floor: 0n } },
+    ];
     const workQueue = new FairQueue(systemClock, { tasksPerTurn: 1 });
     const flush = (): void => {
       answeredIn.push(turn);

@@ -5,11 +5,12 @@ import type { PullCounters, PullSection } from '../../../../src/alloc/handoff/re
 import type { CounterChunk } from '../../../../src/alloc/handoff/sender.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
 import type { StorePort } from '../../../../src/alloc/registration.js';
-import type { Current, WaitContext } from '../../../../src/alloc/types.js';
+import type { WaitContext } from '../../../../src/alloc/types.js';
 import { sleep } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Geometry } from '../../../../src/model/geometry.js';
 import { type AllocId, type Incarnation, type SectionId, type Slot, toSectionId } from '../../../../src/model/ids.js';
+import type { Current } from '../../../../src/model/operation.js';
 import type { Assignment, Caller, ReleasedRun, WatchHandlers } from '../../../../src/store/client/client.js';
 import type { Command } from '../../../../src/store/state/command.js';
 import type { Result } from '../../../../src/store/state/result.js';
@@ -156,7 +157,7 @@ export class HandoffFixture {
     const goodCalls = async (): Promise<void> => {
       for (const [section, { owner }] of this.state.sections.entries()) {
         const alloc = allocs.find(({ isUp, incarnation, node }) => isUp && !node.guard.isDraining && incarnation === owner?.incarnation);
-        if (alloc !== undefined) await alloc.node.next(request(section, 0, 1), this.context());
+        if (alloc !== undefined) await alloc.node.serve(request(section, 0, 1), this.context());
       }
     };
     await expectIdle(goodCalls, ...allocs.map(({ node }) => node), standing(this.clock));
@@ -188,7 +189,7 @@ export class HandoffFixture {
 
   /** Numbers at once, or the error code, or 'waits'. */
   next(alloc: TestAlloc, section: number, { slot = 0, count = 1 } = {}): bigint | string {
-    const taken = caught(() => alloc.node.next(request(section, slot, count), this.context()));
+    const taken = caught(() => alloc.node.serve(request(section, slot, count), this.context()));
     if (!(taken instanceof Promise)) return typeof taken === 'string' ? taken : taken.first;
     taken.catch(() => undefined);
     return 'waits';
@@ -196,12 +197,16 @@ export class HandoffFixture {
 
   /** The first number of a call that may wait, or the error code. */
   async later(alloc: TestAlloc, section: number, { slot = 0, count = 1 } = {}): Promise<bigint | string> {
-    const taken = await caught(() => alloc.node.next(request(section, slot, count), this.context()));
+    const taken = await caught(() => alloc.node.serve(request(section, slot, count), this.context()));
     return typeof taken === 'string' ? taken : taken.first;
   }
 
-  current(alloc: TestAlloc, section: number, slot = 0): Current | Promise<Current | string> | string {
-    return caught(() => alloc.node.current(request(section, slot, 1), this.context()));
+  current(alloc: TestAlloc, section: number, slot = 0) {
+    const untagged = ({ seq, exact, epoch }: Current) => ({ seq, exact, epoch });
+    return caught(() => {
+      const answer = alloc.node.serve({ ...request(section, slot, 1), type: 'current' }, this.context());
+      return answer instanceof Promise ? answer.then(untagged) : untagged(answer);
+    });
   }
 
   context(waitMs = 2000): WaitContext {
@@ -349,7 +354,7 @@ export class HandoffFixture {
 }
 
 function request(section: number, slot: number, count: number) {
-  return { section: section as SectionId, slot: slot as Slot, count, floor: 0n };
+  return { type: 'next', counter: { section: section as SectionId, slot: slot as Slot }, count, floor: 0n } as const;
 }
 
 /** The outcome, or the code of a SeqError. */

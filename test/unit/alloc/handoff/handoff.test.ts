@@ -164,7 +164,7 @@ describe('the handoff', () => {
       fixture.faults.isBrokenAtSeal = true;
       plan(b, 0);
       await settle();
-      const advanced = b.node.advance({ section: 0 as SectionId, slot: 0 as Slot, to: 20n }, fixture.context());
+      const advanced = b.node.serve({ type: 'advance', counter: { section: 0 as SectionId, slot: 0 as Slot }, to: 20n }, fixture.context());
       expect(advanced).to.be.instanceOf(Promise);
       fixture.faults.isBrokenAtSeal = false;
       const [answer] = await Promise.all([advanced, fixture.clock.elapse(3_000)]);

@@ -78,12 +78,12 @@ class Play {
     const count = random.pick([1, 1, 3, 150]);
     const floor = this.history.highest(uid);
     const alloc = this.#pick();
-    const request = { section: section as SectionId, slot: slot as Slot, count, floor: 0n };
+    const request = { type: 'next', counter: { section: section as SectionId, slot: slot as Slot }, count, floor: 0n } as const;
     const ignore = (error: unknown): void => {
       if (!SeqError.is(error)) throw error;
     };
     try {
-      const taken = alloc.node.next(request, this.fixture.context(random.pick([5, 500, 3000])));
+      const taken = alloc.node.serve(request, this.fixture.context(random.pick([5, 500, 3000])));
       if (taken instanceof Promise) this.#pending.push(taken.then((later) => this.history.returned(uid, { ...later, floor })).catch(ignore));
       else this.history.returned(uid, { ...taken, floor });
       if (!(taken instanceof Promise) && this.fixture.section(section).epoch === taken.epoch) {
@@ -98,7 +98,10 @@ class Play {
   /** `current` is never below what returned before it. */
   #read(alloc: TestAlloc, section: number, slot: number, uid: string): void {
     const floor = this.history.highest(uid);
-    const found = alloc.node.current({ section: section as SectionId, slot: slot as Slot, floor: 0n }, this.fixture.context(5));
+    const found = alloc.node.serve(
+      { type: 'current', counter: { section: section as SectionId, slot: slot as Slot }, floor: 0n },
+      this.fixture.context(5),
+    );
     if (found instanceof Promise) found.catch(() => undefined);
     else expect(found.seq >= floor, `current ${found.seq} below ${floor} of ${uid}`).to.equal(true);
   }

@@ -1,0 +1,157 @@
+import { unreachable } from '../../base/assert.js';
+import { SeqError } from '../../base/errors.js';
+import { checked, type OperationOf, OPERATIONS, type OperationType, type Result, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
+import type { Version } from '../../model/version.js';
+import { exchangeCall } from '../../rpc/codec/exchange.js';
+import { callerVersionFromWire } from '../../rpc/codec/model.js';
+import { asIs } from '../../rpc/codec/protobuf.js';
+import { encodeBatch, nextManyCall, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import * as wire from '../../rpc/gen/seqsvr/v1/seq.js';
+import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
+import type { CallContext } from '../../rpc/server/service.js';
+import { errorToDetail } from '../../rpc/status.js';
+import { refusalOf } from '../node.js';
+import type { CounterLocation, Locator } from '../types.js';
+import type { RoutingUpdate } from './frame.js';
+import type { BatchItem } from './pending-operations.js';
+
+const { SeqServiceService: SERVICE } = wire;
+
+/** The methods of SeqService with the codecs of a server. A number is that of the response's `routing` field. */
+export const SEQ_SERVICE = {
+  next: withRoutingTable(SERVICE.next, 4),
+  nextMany: nextManyCall,
+  current: withRoutingTable(SERVICE.current, 4),
+  exchange: exchangeCall,
+  advance: withRoutingTable(SERVICE.advance, 3),
+  nextKey: withExactText(withRoutingTable(SERVICE.nextKey, 4), wire.NextKeyRequest),
+  nextManyKeys: withExactText({ ...SERVICE.nextManyKeys, responseSerialize: asIs }, wire.NextManyKeysRequest),
+  currentKey: withExactText(withRoutingTable(SERVICE.currentKey, 4), wire.CurrentKeyRequest),
+  advanceKey: withExactText(withRoutingTable(SERVICE.advanceKey, 3), wire.AdvanceKeyRequest),
+  reserve: withExactText(withRoutingTable(SERVICE.reserve, 4), wire.ReserveRequest),
+  settle: withExactText(withRoutingTable(SERVICE.settle, 4), wire.SettleRequest),
+  stable: withExactText(withRoutingTable(SERVICE.stable, 5), wire.StableRequest),
+  watch: withExactText(withRoutingTable(SERVICE.watch, 2), wire.WatchCountersRequest),
+};
+
+interface Requests {
+  next: wire.NextRequest | wire.NextKeyRequest;
+  current: wire.CurrentRequest | wire.CurrentKeyRequest;
+  advance: wire.AdvanceRequest | wire.AdvanceKeyRequest;
+  reserve: wire.ReserveRequest;
+  settle: wire.SettleRequest;
+  stable: wire.StableRequest;
+}
+
+export type UnaryRequest = Requests[OperationType];
+export type BatchRequest = wire.NextManyRequest | wire.NextManyKeysRequest;
+
+const DECODERS: { readonly [Type in OperationType]: (request: Requests[Type], counter: CounterLocation) => OperationOf<Type, CounterLocation> } = {
+  next: ({ count, floor }, counter) => ({ type: 'next', counter, count: count === 0 ? 1 : count, floor }),
+  current: ({ floor }, counter) => ({ type: 'current', counter, floor }),
+  advance: ({ to }, counter) => ({ type: 'advance', counter, to }),
+  reserve: ({ id, floor }, counter) => ({ type: 'reserve', counter, id: bytesOf(id), floor }),
+  settle: ({ id }, counter) => ({ type: 'settle', counter, id: bytesOf(id) }),
+  stable: ({ after, waitMs }, counter) => ({ type: 'stable', counter, after, waitMs: Math.min(waitMs, STABLE_WAIT_MAX_MS) }),
+};
+
+const SETTLE_OUTCOMES = {
+  inTime: wire.SettleOutcome.SETTLE_OUTCOME_IN_TIME,
+  late: wire.SettleOutcome.SETTLE_OUTCOME_LATE,
+  unknown: wire.SettleOutcome.SETTLE_OUTCOME_UNKNOWN,
+};
+
+/** Returns the handlers of all operations, by the names that their methods have in SEQ_SERVICE. */
+export function handlersOfOperations<Handler>(handlerOf: (type: OperationType) => Handler): Record<string, Handler> {
+  const handlers: Record<string, Handler> = {};
+  for (const type of Object.keys(OPERATIONS) as OperationType[]) {
+    for (const method of Object.values(OPERATIONS[type].methods)) handlers[method.charAt(0).toLowerCase() + method.slice(1)] = handlerOf(type);
+  }
+  return handlers;
+}
+
+/** Wraps a handler whose codec delivers a SeqError in place of an invalid request. */
+export function rejectInvalid<Request extends object, Response>(answer: (request: Request, context: CallContext) => Response) {
+  return (request: Request | SeqError, context: CallContext): Response => {
+    if (request instanceof SeqError) throw request;
+    return answer(request, context);
+  };
+}
+
+/** Decodes the request of a unary method. Throws INVALID_ARGUMENT, and the errors of Locator.locate(). */
+export function decodeOperation<Type extends OperationType>(type: Type, request: Requests[Type], node: Locator): OperationOf<Type, CounterLocation> {
+  return checked<Type, CounterLocation>(DECODERS[type](request, locateName(nameOf(request), callerVersionFromWire(request.routingVersion), node)));
+}
+
+/** Returns the uid or the key of a request, or `undefined` if it has neither. */
+export function nameOf(request: UnaryRequest): bigint | string | undefined {
+  if ('uid' in request) return request.uid;
+  return 'key' in request ? request.key : request.counter?.value;
+}
+
+/** Finds the counter that a request names. Throws like decodeOperation(). */
+export function locateName(name: bigint | string | undefined, known: Version, node: Locator): CounterLocation {
+  if (name === undefined) throw new SeqError('INVALID_ARGUMENT', 'a request must have a uid or a key, got neither');
+  return node.locate(typeof name === 'string' ? Buffer.from(name) : name, known);
+}
+
+export function encodeResult(result: Result, { routing, routingDelta }: RoutingUpdate): object {
+  const epoch = BigInt(result.epoch);
+  switch (result.type) {
+    case 'allocation':
+      return { first: result.first, last: result.last, epoch, routing, routingDelta } satisfies wire.NextResponse;
+    case 'current':
+      return { seq: result.seq, exact: result.exact, epoch, routing, routingDelta } satisfies wire.CurrentResponse;
+    case 'reserved':
+      return { seq: result.seq, lastsMs: result.lastsMs, epoch, routing, routingDelta } satisfies wire.ReserveResponse;
+    case 'settled':
+      return { outcome: SETTLE_OUTCOMES[result.outcome], seq: result.seq, epoch, routing, routingDelta } satisfies wire.SettleResponse;
+    case 'stability': {
+      const { stable, latest, latestStableInMs } = result;
+      return { stable, latest, latestStableInMs, epoch, routing, routingDelta } satisfies wire.StableResponse;
+    }
+    default:
+      return unreachable(result);
+  }
+}
+
+export function namesOf(request: BatchRequest): readonly (bigint | string)[] {
+  return 'keys' in request ? request.keys : request.uids;
+}
+
+/**
+ * Checks the shape of a batch, and returns a function that decodes its items [from, to). An invalid item yields its
+ * error, so that it does not fail the others. Throws INVALID_ARGUMENT.
+ */
+export function decodeBatch(request: BatchRequest, node: Locator) {
+  const { floors } = request;
+  const names = namesOf(request);
+  const { length } = names;
+  const noun = 'keys' in request ? 'key' : 'uid';
+  if (length > UIDS_PER_REQUEST_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${UIDS_PER_REQUEST_MAX} ${noun}s, got ${length}`);
+  if (floors.length !== 0 && floors.length !== length)
+    throw new SeqError('INVALID_ARGUMENT', `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`);
+  const known = callerVersionFromWire(request.routingVersion);
+  return (from: number, to: number): (OperationOf<'next', CounterLocation> | SeqError)[] =>
+    names.slice(from, to).map((name, at) => {
+      try {
+        return checked<'next', CounterLocation>({ type: 'next', counter: locateName(name, known, node), count: 1, floor: floors[from + at] ?? 0n });
+      } catch (error) {
+        return refusalOf(error);
+      }
+    });
+}
+
+/** Encodes a part of a batch's response. An error carries `version`, the version of our routing table. */
+export function encodeItems(items: readonly BatchItem[], version: Version | undefined): Uint8Array {
+  const toWire = (item: BatchItem): wire.NextManyItem =>
+    item instanceof SeqError
+      ? { seq: 0n, epoch: 0n, error: errorToDetail(item, version) }
+      : { seq: item.first, epoch: BigInt(item.epoch), error: undefined };
+  return encodeBatch({ items: items.map(toWire) });
+}
+
+/** Returns the UTF-8 of a text with one character for each byte. */
+function bytesOf(text: string): string {
+  return Buffer.from(text).toString('latin1');
+}

@@ -1,0 +1,111 @@
+import { unreachable } from '../base/assert.js';
+import type { Clock, Instant } from '../base/clock.js';
+import { SeqError } from '../base/errors.js';
+import { type Seq, type Slot, toSeq } from '../model/ids.js';
+import type { Result } from '../model/operation.js';
+import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
+import type { SectionAllocator } from './counters/section-allocator.js';
+import type { StabilityTracker } from './readers/stability.js';
+import type { CounterLocation, LocatedOperation } from './types.js';
+
+/** Retry hint for a floor above the counter: about one renewal. */
+const FLOOR_RETRY_AFTER_MS = 100;
+
+interface FloorAlarm {
+  readonly allocator: SectionAllocator;
+  readonly floor: bigint;
+  readonly current: Seq;
+}
+
+interface ExecutorOptions {
+  readonly clock: Pick<Clock, 'nowMs'>;
+  readonly stability: StabilityTracker;
+  /** Defaults to DEFAULT_ADVANCE_LIMITS. */
+  readonly limits?: AdvanceLimits | undefined;
+  /** Called before an operation is rejected because its caller has seen a number above the counter. */
+  readonly onFloorAbove?: (alarm: FloorAlarm) => void;
+}
+
+/** Defines what each operation does to a counter. It never waits, and it knows nothing of leases and owners. */
+export class Executor {
+  /** Numbers handed out since the process started. FrameServer adds those of the fast path. */
+  handedOutCount = 0;
+  /** Called after each settle, which may have raised the counter's stable number. */
+  onSettled: (counter: CounterLocation) => void = () => undefined;
+  readonly advanceLimiter: AdvanceLimiter;
+  readonly #stability: StabilityTracker;
+  readonly #onFloorAbove: ExecutorOptions['onFloorAbove'];
+
+  constructor({ clock, stability, limits = DEFAULT_ADVANCE_LIMITS, onFloorAbove }: ExecutorOptions) {
+    this.advanceLimiter = new AdvanceLimiter(clock, limits);
+    this.#stability = stability;
+    this.#onFloorAbove = onFloorAbove;
+  }
+
+  /**
+   * Applies an operation to the open allocator of its section. Returns `undefined` and changes nothing if maxSeq must be
+   * raised first. Throws a definite SeqError to reject the operation.
+   */
+  execute(allocator: SectionAllocator, operation: LocatedOperation, now: Instant): Result | undefined {
+    const { section, slot } = operation.counter;
+    const { epoch } = allocator;
+    switch (operation.type) {
+      case 'next': {
+        const first = this.#take(allocator, slot, operation);
+        if (first === undefined) return undefined;
+        this.#stability.stamp(section, slot);
+        return { type: 'allocation', first, last: toSeq(first + BigInt(operation.count - 1)), epoch };
+      }
+      case 'current': {
+        const { seq, exact } = allocator.current(slot);
+        this.#checkFloor({ allocator, floor: operation.floor, current: seq });
+        // The last number of a key slot may belong to another key.
+        return { type: 'current', seq, exact: exact && !allocator.isKeySection, epoch };
+      }
+      case 'advance': {
+        const seq = this.advanceLimiter.advance(allocator, slot, operation.to);
+        if (seq === undefined) return undefined;
+        // An import may still be storing records under the numbers that it skipped.
+        this.#stability.stamp(section, slot);
+        return { type: 'current', seq, exact: true, epoch };
+      }
+      case 'reserve':
+        return this.#stability.reserve(allocator, claimOf(operation), now, () => this.#take(allocator, slot, { count: 1, floor: operation.floor }));
+      case 'settle': {
+        const settled = this.#stability.settle(allocator, claimOf(operation), now);
+        this.onSettled(operation.counter);
+        return settled;
+      }
+      case 'stable':
+        return this.#stability.stabilityOf(allocator, slot, now);
+      default:
+        return unreachable(operation);
+    }
+  }
+
+  /** Returns the first of `count` numbers, or `undefined` if the window is too small. */
+  #take(allocator: SectionAllocator, slot: Slot, { count, floor }: { readonly count: number; readonly floor: bigint }): Seq | undefined {
+    if (floor > 0n) this.#checkFloor({ allocator, floor, current: allocator.current(slot).seq });
+    const first = count > FREE_COUNT_MAX ? this.advanceLimiter.take(allocator, slot, count) : allocator.take(slot, count);
+    if (first !== undefined) this.handedOutCount += count;
+    return first;
+  }
+
+  /**
+   * Rejects a call whose floor is above the counter. The section stays in service, because the caller may be wrong
+   * (allocation rule 25).
+   */
+  #checkFloor({ allocator, floor, current }: FloorAlarm): void {
+    if (floor <= current) return;
+    this.#onFloorAbove?.({ allocator, floor, current });
+    const noun = allocator.isKeySection ? 'key' : 'uid';
+    const message = `the caller has seen ${floor}, but section ${allocator.section} stands at ${current} for this ${noun}`;
+    throw new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs: FLOOR_RETRY_AFTER_MS });
+  }
+}
+
+/** A reservation's name includes its key, because keys that share a slot must not settle each other's reservations. */
+function claimOf({ counter: { slot, key }, id }: { readonly counter: CounterLocation; readonly id: string }) {
+  // The byte 0xff never occurs in UTF-8.
+  return { slot, id: key === undefined ? id : `${key}\xff${id}` };
+}
