@@ -1,22 +1,43 @@
-import { readFileSync } from 'node:fs';
+import { closeSync, openSync, readSync } from 'node:fs';
 import { TextDecoder } from 'node:util';
 import { messageOf, SeqError } from './errors.js';
 
 /** How many leading bytes are buffered to detect the encoding. */
 const SNIFFED_BYTES = 4;
+/** Far above any real config or token file. A larger file is the wrong one, and parsing it could exhaust memory. */
+const FILE_BYTES_MAX = 1_048_576;
+/** Far above any real row of a table or line of a history. */
+export const LINE_CHARS_MAX = 1_048_576;
 
 /**
  * Reads a text file in UTF-8, UTF-16LE or UTF-16BE, with or without a byte-order mark, and with any line endings.
- * Throws INVALID_ARGUMENT if the file cannot be read. `what` describes the file in that error, e.g. 'config file'.
+ * Throws INVALID_ARGUMENT if the file cannot be read or exceeds 1 MiB. `what` describes the file in that error, e.g.
+ * 'config file'.
  */
 export function readTextFile(path: string, what = 'file'): string {
   let bytes: Uint8Array;
   try {
-    bytes = readFileSync(path);
+    bytes = readSmallFile(path);
   } catch (cause) {
     throw new SeqError('INVALID_ARGUMENT', `the ${what} '${path}' cannot be read: ${messageOf(cause)}`, { cause });
   }
   return decodeText(bytes);
+}
+
+/** Reads a whole file, pipe or device. Throws the system's error, or a RangeError as soon as it exceeds `bytesMax`. */
+export function readSmallFile(path: string, bytesMax = FILE_BYTES_MAX): Buffer {
+  const buffer = Buffer.allocUnsafe(bytesMax + 1);
+  const file = openSync(path, 'r');
+  try {
+    for (let size = 0; size <= bytesMax; ) {
+      const count = readSync(file, buffer, size, buffer.length - size, null);
+      if (count === 0) return Buffer.from(buffer.subarray(0, size));
+      size += count;
+    }
+    throw new RangeError(`it has more than ${bytesMax} bytes: is it the right file?`);
+  } finally {
+    closeSync(file);
+  }
 }
 
 /** Decodes a whole file. Line endings become '\n', byte-order marks are removed, and invalid bytes become U+FFFD. */
@@ -33,6 +54,21 @@ export async function* decodeChunks(chunks: AsyncIterable<Uint8Array | string>):
   const decoder = new TextFileDecoder();
   for await (const chunk of chunks) yield decoder.write(typeof chunk === 'string' ? Buffer.from(chunk) : chunk);
   yield decoder.end();
+}
+
+/** Passes text through. Throws INVALID_ARGUMENT, naming `name` and the line, once a line exceeds LINE_CHARS_MAX. */
+export async function* limitLines(text: AsyncIterable<string>, name: string): AsyncGenerator<string> {
+  let line = 0;
+  let length = 0;
+  for await (const chunk of text) {
+    for (const [at, part] of chunk.split('\n').entries()) {
+      if (at > 0) line += 1;
+      length = (at > 0 ? 0 : length) + part.length;
+      if (length > LINE_CHARS_MAX)
+        throw new SeqError('INVALID_ARGUMENT', `${name}:${line + 1}: a row has more than ${LINE_CHARS_MAX} characters: is it the right file?`);
+    }
+    yield chunk;
+  }
 }
 
 class TextFileDecoder {

@@ -1,8 +1,8 @@
-import { mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { hasCode, messageOf, SeqError, show } from '../base/errors.js';
-import { decodeText } from '../base/text-file.js';
+import { decodeText, readSmallFile } from '../base/text-file.js';
 import { parseName } from '../model/ids.js';
 import { loadYaml } from './output.js';
 
@@ -20,8 +20,8 @@ interface Contexts {
   readonly contexts: Readonly<Record<string, Context>>;
 }
 
-/** Contexts are small, so a larger file must be something else. */
-const FILE_BYTES_MAX = 1_048_576;
+/** Contexts are small, so a larger file must be something else, and parsing it could exhaust memory. */
+const FILE_BYTES_MAX = 65_536;
 
 /** Returns `$XDG_CONFIG_HOME/seqsvr/config.yaml`, or '' for a user without a home, such as a service account. */
 export function contextFile(environment: NodeJS.ProcessEnv = process.env): string {
@@ -47,7 +47,7 @@ export function readContexts(path: string): Contexts {
   if (path === '') return none;
   let text: string;
   try {
-    text = decodeText(readFileSync(path));
+    text = decodeText(readSmallFile(path));
   } catch (error) {
     // ENOTDIR occurs when HOME is /dev/null.
     if (hasCode(error, 'ENOENT', 'ENOTDIR')) return none;

@@ -26,10 +26,23 @@ interface CommandResult {
   readonly table: string;
 }
 
+/** Moves the cursor to the top and erases the terminal. It is honoured only at the start of a text. */
+export const CLEAR_SCREEN = '\u001b[H\u001b[2J';
+/** Characters that a terminal obeys instead of showing: controls other than tab and newline, and bidi overrides. */
+const CONTROLS = /(?![\t\n])[\p{Cc}\u2028-\u202e\u2066-\u2069\ufffe\uffff]/gu;
+
 export const processOutput: Output = {
-  out: (text) => void process.stdout.write(inColour(text)),
-  talk: (line) => void process.stderr.write(`${errorInColour(line)}\n`),
+  out(text) {
+    const start = text.startsWith(CLEAR_SCREEN) ? CLEAR_SCREEN : '';
+    process.stdout.write(start + inColour(escapeControls(text.slice(start.length))));
+  },
+  talk: (line) => void process.stderr.write(`${errorInColour(escapeControls(line))}\n`),
 };
+
+/** Writes CONTROLS as `\u001b`. Inside a JSON string or a double-quoted YAML string, that is still the same value. */
+export function escapeControls(text: string): string {
+  return text.replaceAll(CONTROLS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
 
 /** Encodes a result as JSON. 64-bit values are strings, because JSON numbers lose precision above 2^53. */
 export function toJson(kind: string, body: object): string {
@@ -40,7 +53,15 @@ export function toJson(kind: string, body: object): string {
 export function toYaml(kind: string, body: object): string {
   // Convert through JSON so that both formats omit the same fields.
   const plain: unknown = JSON.parse(JSON.stringify(document(kind, body), textForBigint));
-  return loadYaml().stringify(plain, { aliasDuplicateObjects: false, lineWidth: 0 });
+  const { Document, visit } = loadYaml();
+  // Most parsers implement YAML 1.1, where the unquoted keys `no`, `1:30` and `2024-01-01` are not text.
+  const yaml = new Document(plain, { aliasDuplicateObjects: false, compat: 'yaml-1.1' });
+  visit(yaml, {
+    Scalar(_key, node) {
+      if (typeof node.value === 'string' && /^(?:=|<<)$|[\p{C}\u2028\u2029]/u.test(node.value)) node.type = 'QUOTE_DOUBLE';
+    },
+  });
+  return yaml.toString({ lineWidth: 0, doubleQuotedAsJSON: true });
 }
 
 /** Loads the YAML library on first use, because most commands never need it. */

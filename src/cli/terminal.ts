@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline';
 import { SeqError } from '../base/errors.js';
 import { EXIT, RefusedError } from '../daemon/exit.js';
 import type { ConnectionArgs } from './connection.js';
-import { type Output, print } from './output.js';
+import { escapeControls, type Output, print } from './output.js';
 
 /** The input and output of a command, like kubectl's IOStreams. */
 export interface Streams {
@@ -36,7 +36,7 @@ export const processTerminal: Terminal = {
       });
       // Ctrl-D declines.
       lines.once('close', () => resolve(''));
-      lines.question(question, (answer) => {
+      lines.question(escapeControls(question), (answer) => {
         resolve(answer.trim());
         lines.close();
       });

@@ -4,14 +4,12 @@ import { parseDurationMs } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
 import { exitCodeOf, headline } from '../daemon/exit.js';
 import { type ConnectionArgs, type ConnectionFlags, parseConnection, TIMEOUT_DEFAULT } from './connection.js';
-import type { Format } from './output.js';
+import { CLEAR_SCREEN, type Format } from './output.js';
 import type { Streams } from './terminal.js';
 
 const EVERY_DEFAULT = '2s';
 /** Limits the load, because every refresh queries all nodes again. */
 const EVERY_MIN_MS = 100;
-/** Moves the cursor home and clears the screen. Even basic terminals support these sequences. */
-const CLEAR_SCREEN = '\u001b[H\u001b[2J';
 
 /** Options for read-only commands. */
 export const WATCH_OPTIONS = {

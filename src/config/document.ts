@@ -35,6 +35,8 @@ const BARE_IPV6 = /(?<=[:,[{-][ \t]*)\[[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*\]:\d{1,5}(?
 
 /** The maximum number of syntax errors to report. A file with more is probably not a config file. */
 const SYNTAX_ERRORS_MAX = 10;
+/** The most characters of a config file, not counting comment lines. The parser needs up to 2 KB of memory for each. */
+const SETTINGS_CHARS_MAX = 32_768;
 
 /** A parsed config file that knows the line of each key. */
 export class ConfigDocument {
@@ -46,21 +48,30 @@ export class ConfigDocument {
 
   constructor(text: string, file: string) {
     this.#file = file;
+    const isTooLong = text.replaceAll(/^[ \t]*#.*\n/gm, '').length > SETTINGS_CHARS_MAX;
+    if (isTooLong)
+      this.#problems.push({
+        file,
+        line: undefined,
+        key: '',
+        rule: `has more than ${SETTINGS_CHARS_MAX} characters of settings: is it a config file?`,
+      });
+    const source = isTooLong ? '' : this.#quoteAddresses(normalizeSpaces(text));
     // logLevel 'error' stops the parser from printing warnings itself; they are reported below.
-    this.#document = parseDocument(this.#quoteAddresses(normalizeSpaces(text)), { lineCounter: this.#lines, logLevel: 'error' });
+    this.#document = parseDocument(source, { lineCounter: this.#lines, logLevel: 'error' });
     this.#replaceUnresolvedAliases();
     // YAML warnings, such as an unknown tag, count as errors in a config file.
     const yamlErrors = [...this.#document.errors, ...this.#document.warnings];
     // Keep only the first error of each line, because one mistake causes several.
-    const firstPerLine = yamlErrors.filter(
-      ({ linePos }, at) => yamlErrors.findIndex((other) => other.linePos?.[0].line === linePos?.[0].line) === at,
-    );
-    for (const { code, message, linePos } of firstPerLine.slice(0, SYNTAX_ERRORS_MAX)) {
+    const lines = new Set<number | undefined>();
+    for (const { code, message, linePos } of yamlErrors) {
+      if (lines.size === SYNTAX_ERRORS_MAX || lines.has(linePos?.[0].line)) continue;
+      lines.add(linePos?.[0].line);
       const [summary = ''] = message.replace(/ at line \d+, column \d+:?/, '').split('\n');
       const hint = HINTS[code];
       this.#problems.push(this.#syntaxProblem(linePos?.[0].line, hint === undefined ? summary : `${summary}; ${hint}`));
     }
-    this.#isReadable = yamlErrors.every(({ code }) => RECOVERABLE_ERRORS.has(code));
+    this.#isReadable = !isTooLong && yamlErrors.every(({ code }) => RECOVERABLE_ERRORS.has(code));
   }
 
   /** Returns the file's content and its syntax errors. `raw` is absent if the errors make the content unreadable. */

@@ -1,8 +1,7 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { type Clock, every, wallMsOf } from '../base/clock.js';
 import { messageOf, SeqError } from '../base/errors.js';
-import { decodeText } from '../base/text-file.js';
+import { decodeText, readSmallFile } from '../base/text-file.js';
 import type { TlsConfig, TlsFiles } from '../config/tls.js';
 import { readCertificates, type TlsMaterial, usableMaterial } from '../rpc/auth/tls-material.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
@@ -89,7 +88,7 @@ export function earliestExpiryMs(pem: string): number {
 export function readPemFile(file: string): string {
   let bytes: Buffer;
   try {
-    bytes = readFileSync(file);
+    bytes = readSmallFile(file);
   } catch (cause) {
     throw new SeqError('INVALID_ARGUMENT', `the file '${file}' cannot be read: ${messageOf(cause)}`, { cause });
   }

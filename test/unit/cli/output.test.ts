@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { parse } from 'yaml';
-import { FORMATS, print, toJson, toYaml } from '../../../src/cli/output.js';
+import { escapeControls, FORMATS, print, toJson, toYaml } from '../../../src/cli/output.js';
 
 describe('output', () => {
   it('writes 64-bit values as strings, under a version and a kind', () => {
@@ -22,6 +22,35 @@ describe('output', () => {
       .to.include('seq: "9223372036854775807"')
       .and.not.to.match(/[&*]a1|absent/);
     expect(yaml.trimEnd().split('\n')).to.have.lengthOf(10);
+  });
+
+  it('keeps any key as text for parsers of JSON, YAML 1.1 and YAML 1.2, without a control character', () => {
+    const keys = [
+      'no',
+      'On',
+      'y',
+      '1:30',
+      '2026-03-01',
+      '1_000',
+      '0b11',
+      '0o7',
+      '~',
+      '=',
+      '<<',
+      'a\nb\n',
+      '\u001b[2J',
+      '\u009b2J',
+      '\u007f',
+      'a\u0085b',
+      'a\u2028b',
+      'a\u202eb',
+      '\ufeffa',
+      '\uffff',
+    ];
+    const [json, yaml] = [escapeControls(toJson('K', { keys })), escapeControls(toYaml('K', { keys }))];
+    for (const parsed of [JSON.parse(json), parse(yaml), parse(yaml, { version: '1.1' })]) expect(parsed.keys).to.deep.equal(keys);
+    expect(`${json}${yaml}`.replaceAll('\n', '')).not.to.match(/[\p{Cc}\u2028\u202e\uffff]/u);
+    expect(yaml).to.include('- "="').and.include('- "<<"');
   });
 
   it('prints data, and nothing but data, on stdout', () => {
