@@ -101,49 +101,45 @@ export interface RecordedHistory {
 }
 
 /**
- * Parses a history file line by line, skipping empty lines. Throws INVALID_ARGUMENT with the file, line, value and
- * rule. Invalid JSON is tolerated only on the last line, which is then treated as truncated.
+ * Parses a history file, skipping empty lines. Throws INVALID_ARGUMENT with the file, line, value and rule. Invalid
+ * JSON is tolerated only in a truncated last line, which has neither its closing brace nor its line break.
  */
 export class HistoryParser {
   readonly #file: string;
   readonly #operations: AnyOperation[] = [];
   readonly #faults: Fault[] = [];
   #line = 0;
-  /** Set if the latest line was invalid JSON. The error is thrown if another line follows. */
-  #invalidLine: { readonly line: number; readonly error: SeqError } | undefined;
+  /** The text after the last line break. */
+  #rest = '';
 
   /** `file` is the name used in error messages. */
   constructor(file: string) {
     this.#file = file;
   }
 
-  add(text: string): void {
+  /** Takes the next piece of the file, which may end in the middle of a line. */
+  write(text: string): void {
+    const lines = (this.#rest + text).split('\n');
+    this.#rest = lines.pop() ?? '';
+    for (const line of lines) this.#addLine(line);
+  }
+
+  finish(): RecordedHistory {
+    const isCutOff = isTruncated(this.#rest);
+    if (!isCutOff) this.#addLine(this.#rest);
+    return { operations: this.#operations, faults: this.#faults, cutOffLine: isCutOff ? this.#line + 1 : undefined };
+  }
+
+  #addLine(text: string): void {
     this.#line += 1;
     if (text.trim() === '') return;
-    if (this.#invalidLine !== undefined) throw this.#invalidLine.error;
-    const value = this.#parseJson(text);
-    if (this.#invalidLine !== undefined) return;
     try {
-      const entry = entryOf(value);
+      const entry = entryOf(parseJson(text));
       if ('fault' in entry) this.#faults.push(entry);
       else this.#operations.push(entry);
     } catch (error) {
       if (!SeqError.is(error)) throw error;
       throw this.#errorAtLine(error.message, error);
-    }
-  }
-
-  finish(): RecordedHistory {
-    return { operations: this.#operations, faults: this.#faults, cutOffLine: this.#invalidLine?.line };
-  }
-
-  #parseJson(text: string): unknown {
-    try {
-      return JSON.parse(text);
-    } catch (error) {
-      const rule = `a line is one JSON object, got ${show(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}...` : text)}: ${messageOf(error)}`;
-      this.#invalidLine = { line: this.#line, error: this.#errorAtLine(rule, error) };
-      return undefined;
     }
   }
 
@@ -154,8 +150,26 @@ export class HistoryParser {
 
 export function parseHistory(text: string, file: string): RecordedHistory {
   const parser = new HistoryParser(file);
-  for (const line of text.split('\n')) parser.add(line);
+  parser.write(text);
   return parser.finish();
+}
+
+/** True for an object without its closing brace, and for the zeros that a power loss can leave at the end of a file. */
+function isTruncated(text: string): boolean {
+  let depth = 0;
+  for (const [token] of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"?|[{}]/g)) {
+    if (token === '{') depth += 1;
+    else if (token === '}' && (depth -= 1) <= 0) return false;
+  }
+  return text.trimStart().startsWith('{') || text.startsWith('\0');
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch (error) {
+    throw invalid(`a line is one JSON object, got ${show(text.length > SHOWN_MAX ? `${text.slice(0, SHOWN_MAX)}...` : text)}: ${messageOf(error)}`);
+  }
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -225,17 +239,22 @@ function boolean(fields: Fields, name: string): boolean {
 }
 
 function time(fields: Fields, name: string): number {
-  const value = fields[name];
+  const value = numeric(fields[name]);
   if (typeof value !== 'number' || !Number.isSafeInteger(value))
-    throw invalid(`${name} must be a whole number of nanoseconds within 2^53, got ${show(value)}`);
+    throw invalid(`${name} must be a whole number of nanoseconds within 2^53, got ${show(fields[name])}`);
   return value;
 }
 
 function integer(fields: Fields, name: string, min: number): number {
-  const value = fields[name];
+  const value = numeric(fields[name]);
   if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min)
-    throw invalid(`${name} must be a whole number from ${min}, got ${show(value)}`);
+    throw invalid(`${name} must be a whole number from ${min}, got ${show(fields[name])}`);
   return value;
+}
+
+/** Converts digits in a string, because many JSON encoders write every 64-bit integer that way. */
+function numeric(value: unknown): unknown {
+  return typeof value === 'string' && /^-?\d+$/.test(value) ? Number(value) : value;
 }
 
 /** Accepts any integer of up to 20 digits. The checker reports numbers outside the valid range as violations. */

@@ -1,8 +1,6 @@
 import { createReadStream, writeFileSync } from 'node:fs';
-import { createInterface } from 'node:readline';
-import { Readable } from 'node:stream';
 import { messageOf, SeqError } from '../../base/errors.js';
-import { decodeChunks } from '../../base/text-file.js';
+import { decodeChunks, limitLines } from '../../base/text-file.js';
 import { EXIT } from '../../daemon/exit.js';
 import { checkHistory, type CheckResult, showViolations, type Violation } from '../../verify/check-history.js';
 import { HistoryParser, type RecordedHistory } from '../../verify/history.js';
@@ -88,8 +86,7 @@ function tableOf(body: Body, violations: readonly Violation[]): string {
 async function readHistory(path: string): Promise<RecordedHistory> {
   const parser = new HistoryParser(path);
   try {
-    const input = Readable.from(decodeChunks(createReadStream(path)));
-    for await (const line of createInterface({ input, crlfDelay: Number.POSITIVE_INFINITY })) parser.add(line);
+    for await (const text of limitLines(decodeChunks(createReadStream(path)), path)) parser.write(text);
   } catch (error) {
     if (SeqError.is(error)) throw error;
     throw new SeqError('INVALID_ARGUMENT', `--history must be a file that can be read, got '${path}': ${messageOf(error)}`, { cause: error });

@@ -50,6 +50,18 @@ describe('parseHistory', () => {
     }
   });
 
+  it('rejects a broken last line that has its line break or its closing brace', () => {
+    for (const last of [`${GOOD.slice(0, -1)},}\n`, `${GOOD.slice(0, -1)},}`, `${GOOD.slice(0, 20)}\n`, GOOD + GOOD, 'done'])
+      expect(errorOf(`${GOOD}\n${last}`), last).to.match(/^run\.jsonl:2: a line is one JSON object/);
+  });
+
+  it('reads times, ids and counts that are written as strings', () => {
+    const quoted = GOOD.replaceAll(/:(\d+)/g, ':"$1"');
+    expect(quoted).not.to.equal(GOOD);
+    expect(parseHistory(quoted, 'h')).to.deep.equal(parseHistory(GOOD, 'h'));
+    expect(errorOf(JSON.stringify({ ...JSON.parse(GOOD), returnedNs: '9007199254740993' }))).to.include("within 2^53, got '9007199254740993'");
+  });
+
   it('refuses any other line that is no JSON', () => {
     expect(errorOf(`${GOOD}\n{"id":\n${GOOD}`)).to.match(/^run\.jsonl:2: a line is one JSON object, got '\{"id":': /);
   });
@@ -63,7 +75,7 @@ describe('parseHistory', () => {
     [{ uid: '18446744073709551616' }, 'must be in [0, 18446744073709551615]'],
     [{ uid: 'x' }, 'must be a bigint, a safe integer or a decimal string'],
     [{ count: 0 }, 'count must be a whole number from 1, got 0'],
-    [{ invokedNs: '1' }, "invokedNs must be a whole number of nanoseconds within 2^53, got '1'"],
+    [{ invokedNs: '1.5' }, "invokedNs must be a whole number of nanoseconds within 2^53, got '1.5'"],
     [{ returnedNs: 0.5 }, 'returnedNs must be a whole number of nanoseconds within 2^53, got 0.5'],
     [{ returnedNs: 2 ** 53 }, 'got 9007199254740992'],
     [{ returnedNs: 0 }, 'returnedNs must be at least 1, got 0'],
