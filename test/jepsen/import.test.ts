@@ -1,7 +1,7 @@
 import { execFile, spawn } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
@@ -10,6 +10,7 @@ import { SeqClient } from '../../src/client/client.js';
 import { findProgram } from '../bench/rivals/find-program.js';
 import { startPostgresServer } from '../bench/rivals/systems/postgres.js';
 import { startRedis } from '../bench/rivals/systems/redis.js';
+import { projectRoot } from '../project-root.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 import { type Ran, TestCluster } from './cluster.js';
 import { startMariaDb } from './mariadb.js';
@@ -25,6 +26,9 @@ const LEAF_TABLE = 'CREATE TABLE leaf_alloc (biz_tag varchar(128) PRIMARY KEY, m
 /** As TinyID has them, but for what nobody reads. */
 const TINYID_COLUMNS = `id bigint PRIMARY KEY, biz_type varchar(63), begin_id bigint, max_id bigint, step int, delta int, remainder int,
   create_time timestamp, update_time timestamp, version bigint`;
+/** Keys that a wrong character set, a wrong escape or a collation would change. */
+const TAGS = ['订单', 'room/🎉', 'café', 'a\\b'];
+const SPELLINGS = ['Lobby', 'lobby'];
 const SAMPLES = 500;
 const IMPORT_LIMIT_MS = 900_000;
 const MARGIN = 1_000_000n;
@@ -93,6 +97,16 @@ describe('seqctl import into a real cluster', function () {
       await other.set('seq:77', String((await client.current(77n)).seq + 5n));
       const behind = await seqctl(...args, '--shadow', '-o', 'json');
       expect([behind.code, JSON.parse(behind.stdout).behind[0].uid]).to.deep.equal([1, '77']);
+
+      // 180 MB of cached pages beside one counter, for the manual's user and for one that may not run GETRANGE.
+      await other.select(3);
+      await other.eval(`redis.call('SET', 'app:order', 5) for n = 1, 1500 do redis.call('SETRANGE', 'app:page:' .. n, 120000, 'x') end`, 0);
+      for (const acl of [manualAcl(), ['+scan', '+get', '+select']]) {
+        await other.acl('SETUSER', 'importer', 'reset', 'on', '>secret', '~app:*', ...acl);
+        const source = ['--from', 'redis', '--redis', `redis://importer@127.0.0.1:${redis.port}/3`, '--prefix', 'app:', '--keys', '--dry-run'];
+        const ran = await runAfter('SEQSVR_REDIS_PASSWORD=secret NODE_OPTIONS=--max-old-space-size=128 ', source);
+        expect([ran.code, ran.stdout.startsWith('1 keys')], ran.stderr).to.deep.equal([0, true]);
+      }
     } finally {
       other.disconnect();
       await redis.stop();
@@ -103,7 +117,7 @@ describe('seqctl import into a real cluster', function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const tls = await certificates();
     // As few rights as the import needs: docs/migration.md names them.
-    const acl = ['importer', 'on', '>geheim', '~user:*', '+scan', '+get', '+cluster|slots', '+cluster|nodes'];
+    const acl = ['importer', 'on', '>geheim', '~user:*', ...manualAcl()];
     const redis = await startRedisCluster(program, folder('redis-cluster'), { tls, acl });
     try {
       await Promise.all(Array.from({ length: CLUSTER_KEYS }, (_, uid) => redis.client.set(`user:{${uid}}`, String(100_000_000 + uid))));
@@ -153,6 +167,20 @@ describe('seqctl import into a real cluster', function () {
 
       const cut = await seqctl('--from', 'postgres', '--yes', '--command', query(copy.replace('max_id', '6 / (4998 - biz_tag::int)')));
       expect([cut.code, cut.stderr.includes('counters may be missing')], cut.stderr).to.deep.equal([2, true]);
+      const unchecked = [psql, ...connection.slice(0, -2), '-c', 'SELECT * FROM missing', '-c', copy].map(quoted).join(' ');
+      const partial = await seqctl('--from', 'postgres', '--yes', '--command', unchecked);
+      expect([partial.code, partial.stderr.includes('counters may be missing')], partial.stderr).to.deep.equal([2, true]);
+
+      await run(`TRUNCATE leaf_alloc; INSERT INTO leaf_alloc SELECT 'pg-' || tag, 5000, 1000 FROM unnest(ARRAY['${TAGS.join("','")}']) AS tag;
+        CREATE EXTENSION citext; CREATE TABLE messages (uid bigint, room citext, seq bigint);
+        INSERT INTO messages VALUES (7000, 'pg-Lobby', 70), (7000, 'pg-lobby', 500000000), (7001, 'pg-lobby', 9)`);
+      writeFileSync(join(home, '.psqlrc'), '\\encoding LATIN1\n\\pset tuples_only on\n\\set ON_ERROR_STOP off\n');
+      const at = { program: psql, home, host: `-h 127.0.0.1 -p ${server.port} -U ${server.user} -d postgres` };
+      await importAsInManual('SEGMENTS', at);
+      await expectAbove(5_000n, 'pg-', TAGS);
+      expect(await client.next(7_000)).to.equal(500_000_001n);
+      await importAsInManual('PG_ROOMS', at);
+      await expectAbove(500_000_000n, 'pg-', SPELLINGS);
     } finally {
       await server.stop();
       rmSync(home, { recursive: true, force: true });
@@ -178,10 +206,54 @@ describe('seqctl import into a real cluster', function () {
       const words = query("SELECT CASE biz_tag WHEN 'order-1' THEN 1 END, max_id FROM leaf_alloc WHERE biz_tag IN ('order-1', 'refund')");
       const unnamed = await seqctl('--from', 'mysql', '--yes', '--command', words);
       expect([unnamed.code, unnamed.stderr.includes("got 'NULL'")], unnamed.stderr).to.deep.equal([2, true]);
+
+      const home = folder('mariadb-home');
+      const values = (row: (tag: string, at: number) => string): string => TAGS.map((tag, at) => row(tag.replace('\\', '\\\\'), at)).join();
+      await server.run(`SET NAMES utf8mb4;
+        CREATE DATABASE leaf CHARACTER SET utf8mb4; USE leaf; ${LEAF_TABLE};
+        INSERT INTO leaf_alloc VALUES ${values((tag) => `('leaf-${tag}', 5000, 1000)`)};
+        INSERT INTO leaf_alloc SELECT CONCAT('leaf-', seq), 5000, 1000 FROM seq_1000_to_2499;
+        CREATE DATABASE tinyid CHARACTER SET utf8mb4; CREATE TABLE tinyid.tiny_id_info (${TINYID_COLUMNS});
+        INSERT INTO tinyid.tiny_id_info VALUES ${values((tag, at) => `(${at}, 'tiny-${tag}', 1, 100001, 100000, 1, 0, NOW(), NOW(), 1)`)};
+        CREATE DATABASE chat CHARACTER SET latin1; CREATE TABLE chat.messages (room varchar(64), seq bigint);
+        INSERT INTO chat.messages VALUES ('my-Lobby', 70), ('my-lobby', 500), ('my-lobby', 9), ('my-café', 500)`);
+      writeFileSync(join(home, '.my.cnf'), '[mysql]\nsafe-updates\nraw\nforce\nskip-column-names\ndefault-character-set=latin1\n');
+      const at = { program: mariadb, home, host: server.connection.slice(1).join(' ') };
+      await importAsInManual('LEAF', at);
+      await expectAbove(5_000n, 'leaf-', [...TAGS, '2499']);
+      await importAsInManual('TINYID', at);
+      await expectAbove(100_001n, 'tiny-', TAGS);
+      await importAsInManual('MYSQL_ROOMS', at);
+      await expectAbove(500n, 'my-', [...SPELLINGS, 'café']);
+
+      await server.run('SET GLOBAL sql_select_limit = 1000');
+      const limited = await runManual('LEAF', at);
+      expect([limited.code, limited.stderr.includes("after 1000 rows, but expected_rows is '1504'")], limited.stderr).to.deep.equal([2, true]);
     } finally {
       await server.stop();
     }
   });
+
+  /** Runs the manual's block that sets `variable`, with only its host and its mode replaced, in a locale without UTF-8. */
+  function runManual(variable: string, { program, home, host }: ManualDatabase): Promise<Ran> {
+    const block =
+      manual()
+        .split('```')
+        .find((each) => each.startsWith(`sh\n${variable}=`)) ?? '';
+    expect(block).to.include('-h db');
+    const script = block.slice('sh\n'.length).replaceAll('-h db', host).replaceAll('--dry-run', '--yes');
+    const environment = `export HOME=${quoted(home)} PATH=${quoted(dirname(program))}:"$PATH" LC_ALL=C PGCLIENTENCODING=LATIN1`;
+    return runShell(`set -e; ${environment}; seqctl() { ${commandOf([])} "$@"; }\n${script}`);
+  }
+
+  async function importAsInManual(variable: string, database: ManualDatabase): Promise<void> {
+    const { code, stdout, stderr } = await runManual(variable, database);
+    expect([code, stdout.includes('NO OVERLAP')], stderr).to.deep.equal([0, true]);
+  }
+
+  async function expectAbove(seq: bigint, prefix: string, names: readonly string[]): Promise<void> {
+    for (const name of names) expect((await client.key(prefix + name).next()) > seq, prefix + name).to.equal(true);
+  }
 
   /** One root, and a certificate under it for both ends. */
   async function certificates() {
@@ -239,9 +311,13 @@ describe('seqctl import into a real cluster', function () {
 
   /** Not `cluster.run`, whose time is too short for a million. */
   function runAfter(before: string, args: readonly string[]): Promise<Ran> {
-    const command = [process.execPath, PROGRAM, 'import', ...args, '--endpoints', cluster.endpoints.join(',')].map(quoted).join(' ');
+    return runShell(before + commandOf(['import', ...args]));
+  }
+
+  function runShell(script: string): Promise<Ran> {
     return new Promise((resolve) => {
-      const child = spawn('/bin/sh', ['-c', before + command], { stdio: ['ignore', 'pipe', 'pipe'] });
+      const env = { ...process.env, SEQSVR_ENDPOINTS: cluster.endpoints.join(',') };
+      const child = spawn('/bin/sh', ['-c', script], { env, stdio: ['ignore', 'pipe', 'pipe'] });
       const texts = { stdout: '', stderr: '' };
       child.stdout.on('data', (bytes: Buffer) => (texts.stdout += bytes.toString()));
       child.stderr.on('data', (bytes: Buffer) => (texts.stderr += bytes.toString()));
@@ -278,6 +354,28 @@ class RedisLoad {
       await new Promise((resolve) => setTimeout(resolve, 10));
     }
   }
+}
+
+interface ManualDatabase {
+  /** The path of the database client. */
+  readonly program: string;
+  /** A home directory whose option files would damage the result. */
+  readonly home: string;
+  /** The flags that replace `-h db`. */
+  readonly host: string;
+}
+
+function manual(): string {
+  return readFileSync(join(projectRoot, 'docs', 'migration.md'), 'utf8');
+}
+
+/** The Redis permissions that the manual lists. */
+function manualAcl(): string[] {
+  return /^- The user needs .*?\. /m.exec(manual())?.[0].match(/\+[a-z|]+/g) ?? [];
+}
+
+function commandOf(args: readonly string[]): string {
+  return [process.execPath, PROGRAM, ...args].map(quoted).join(' ');
 }
 
 function quoted(word: string): string {

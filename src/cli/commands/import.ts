@@ -23,6 +23,7 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         .middleware(withoutDuplicates)
         .option(`from`, { choices: SOURCES, demandOption: true, describe: 'Type of source; csv is a text table of uid and seq' })
         .option('keys', { type: 'boolean', default: false, describe: 'Import keys (any text) instead of uids; digits are text too' })
+        .option('verbatim-keys', { type: 'boolean', default: false, describe: 'Import keys that look damaged, such as 1.5E+18 or caf?, as they are' })
         .option('file', {
           type: 'string',
           default: '-',
@@ -62,7 +63,7 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         })
         .option('except', {
           type: 'string',
-          describe: 'Redis key, without the prefix, to skip because it is not a counter (repeatable)',
+          describe: 'Redis keys, without the prefix, to skip because they are not counters; * matches any text (repeatable)',
           requiresArg: true,
         })
         .option('margin', {
@@ -76,21 +77,21 @@ export function importCommand(streams: Streams, choose: Choose): Command {
         .example('$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --margin 100000 --yes', 'Import while Redis is still in use')
         .example('$0 import --from redis --redis 10.0.0.9:6379 --prefix seq: --shadow', 'Verify before switching clients over')
         .example('$0 import --from csv --file counters.csv --dry-run', 'Validate a file without importing it')
-        .example(
-          `$0 import --from postgres --command 'psql -h db --csv -c "SELECT biz_tag, max_id FROM leaf_alloc"'`,
-          'Import a segment table from PostgreSQL',
-        )
-        .example(
-          `$0 import --from mysql --keys --command 'mysql -h db -B shop -e "SELECT biz_tag, max_id FROM leaf_alloc"'`,
-          'Import a Leaf segment table from MySQL, with its tags as keys',
-        ),
+        .example('$0 import --from mysql --keys --command "$LEAF"', "Import Leaf's tags as keys; docs/migration.md has the command for LEAF"),
     (args) =>
       choose(async () => {
         if (args.shadow && args['dry-run']) throw new SeqError('INVALID_ARGUMENT', '--shadow and --dry-run cannot be used together');
         const source = args.from === 'redis' ? redisSourceOf(args) : tableSourceOf(args);
         const mode = args.shadow ? 'shadow' : args['dry-run'] ? 'dry-run' : 'apply';
         const origin = args.from === 'csv' ? 'unknown' : 'database';
-        const what = { source, keys: args.keys ? origin : undefined, mode, margin: parseMargin(args.margin), isConfirmed: args.yes } as const;
+        const what = {
+          source,
+          keys: args.keys ? origin : undefined,
+          hasVerbatimKeys: args['verbatim-keys'],
+          mode,
+          margin: parseMargin(args.margin),
+          isConfirmed: args.yes,
+        } as const;
         return (await import('../import/import.js')).importCounters({ ...parseConnection(args, CALL_TIMEOUT_DEFAULT), ...what }, streams);
       }),
   );

@@ -1,4 +1,5 @@
 import { SeqError, show } from '../../base/errors.js';
+import { isName } from './counters.js';
 
 /** What identifies the counters of a source. */
 export type CounterKind = 'uid' | 'key';
@@ -25,7 +26,7 @@ const UID_NAMES = [
   /^(?:id|key|tag|(?:seq_|sequence_)?name)$/,
 ];
 /** `id` is left out, because beside other columns it usually numbers the rows. */
-const KEY_NAMES = [/^key$/, ...UID_NAMES.slice(0, 2), /^(?:tag|uuid|e_?mail|(?:seq_|sequence_)?name)$/];
+const KEY_NAMES = [/^key$/, ...UID_NAMES.slice(0, 2), /^(?:tag|slug|uuid|e_?mail|(?:seq_?|sequence_?)?name)$/];
 const SEQ_NAMES = [
   /^seq$/,
   /^(?:max|(?:max|last|latest|highest|cur|curr|current|next)_?(?:(?:msg|message|order|issued|used)_?)?(?:id|seq|sequence|seq_?(?:id|no|num)|val|value|no|num|number|counter)|(?:seq|sequence)_?(?:id|no|num|number|val|value))$/,
@@ -33,27 +34,52 @@ const SEQ_NAMES = [
 ];
 /** Names that are never inferred by elimination. A row count, for example, is too low if numbers were skipped. */
 const OTHER_NAMES =
-  /^(?:|id|row|index|count.*|(?:min|begin|start|first)(?:_.*)?|step|delta|remainder|increment.*|version|description|note|comment|remarks?|time|date|.*_(?:time|date|at))$/;
+  /^(?:|id|row|index|count.*|cnt|(?:min|begin|start|first|sum|avg)(?:_.*)?|step|delta|remainder|increment.*|v|version|status|state|description|note|comment|remarks?|time|date|timestamp|created|updated|modified|ttl|expected_rows|.*_(?:time|date|at|by|count))$/;
+/** Names that only a table of sequences has, so they are the name of the counter whatever stands beside them. */
+const SEQUENCE_NAMES = /^(?:biz_?(?:tag|type)|seq(?:uence)?_?name)$/;
+/** Names that often describe a row instead of identifying it. */
+const WEAK_NAMES = /^(?:id|key|tag|slug|uuid|e_?mail|name|owner.*|tenant.*)$/;
+/** Unknown names that may identify a row. */
+const ID_NAMES = /(?:^|_)(?:id|uid|uuid|guid|key|no|code|sku)$/;
+/** The optional column in which a query states how many rows it has. */
+const EXPECTED_ROWS = 'expected_rows';
+/** How many names of a header an error lists. */
+const NAMES_SHOWN_MAX = 20;
 
 const DEFAULT_NAMES = { uid: 'name', seq: 'max_id' };
 
-/** True if the row is a header, i.e. no field looks like a number, a date or a NULL. */
+/** True if the row may be a header, i.e. no field looks like a number, a date or a NULL. */
 export function isHeader(cells: readonly string[]): boolean {
-  return !cells.some((cell) => /^[^\p{L}]*\p{N}[^\p{L}]*$|^[\d.,]+e[+-]?\d+$|^\\N$/iu.test(cell));
+  return !cells.some((cell) => (/\p{N}/u.test(cell) && !/\p{L}/u.test(cell)) || /^[\d.,]+e[+-]?\d+$|^\\N$/i.test(cell));
+}
+
+/** True if the row has a known name for both columns. */
+export function isKnownHeader(cells: readonly string[]): boolean {
+  const names = cells.map(normalizeName);
+  return isHeader(cells) && [[...KEY_NAMES, /^id$/], SEQ_NAMES].every((ranks) => names.some((name) => isKnown(ranks, name)));
+}
+
+/** Returns the index of the column in which the source states its number of rows, or -1. */
+export function expectedRowsColumn(header: readonly string[]): number {
+  return header.map(normalizeName).indexOf(EXPECTED_ROWS);
 }
 
 /** Finds the columns by name. Throws INVALID_ARGUMENT, prefixed with `where`, if the names are ambiguous. */
 export function columnsByName(header: readonly string[], where: string, kind: CounterKind): Columns {
   const names = header.map(normalizeName);
-  const uid = bestOf(kind === 'uid' ? UID_NAMES : names.length === 2 ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
+  const isPair = names.filter((name) => name !== EXPECTED_ROWS).length === 2;
+  const uid = bestOf(kind === 'uid' ? UID_NAMES : isPair ? [...KEY_NAMES, /^id$/] : KEY_NAMES, names);
   const seq = bestOf(SEQ_NAMES, names);
-  const others = names.flatMap((name, at) => (OTHER_NAMES.test(name) || at === uid || at === seq ? [] : [at]));
-  // A computed column is named after its expression, such as CASE or substr, so infer it by elimination.
-  const [remaining] = others.length === 1 && (uid === undefined) !== (seq === undefined) ? others : [];
+  // A computed column is named after its expression, such as CASE or substr, so infer it by elimination. An id, a count
+  // or a version is never inferred, but it may be the missing column, so it prevents the inference.
+  const doubtful = uid === undefined ? /^id$/ : /^(?:id|version|cnt|count.*|.*_count)$/;
+  const others = names.flatMap((name, at) => (at === uid || at === seq || (OTHER_NAMES.test(name) && !doubtful.test(name)) ? [] : [at]));
+  const remaining = others.length === 1 ? others.find((at) => !OTHER_NAMES.test(names[at] ?? '')) : undefined;
   const found = { uid: uid ?? remaining, seq: seq ?? remaining };
   if (found.uid === undefined || found.seq === undefined || found.uid === found.seq) {
-    const rule = `name them ${kind} and seq, in the file or with AS in the query, or name each column with --columns`;
-    throw invalid(`${where}: which column is the ${kind}, and which the number? there are ${header.map(show).join(', ')}: ${rule}`);
+    const rule = `name them ${kind} and seq, in the file or with AS in the query, or name each column with --columns, such as ${kind},-,seq; if this line is a title, remove it`;
+    const shown = header.slice(0, NAMES_SHOWN_MAX).map(show).join(', ');
+    throw invalid(`${where}: which column is the ${kind}, and which the number? there are ${shown}: ${rule}`);
   }
   const sqlNames = { uid: sqlNameOf(header[found.uid]) ?? DEFAULT_NAMES.uid, seq: sqlNameOf(header[found.seq]) ?? DEFAULT_NAMES.seq };
   // In MyCat's table the number is the start of the last reserved range, not its end.
@@ -63,6 +89,51 @@ export function columnsByName(header: readonly string[], where: string, kind: Co
     throw invalid(`${where}: numbers up to ${end} may be handed out: let the query print ${sqlNames.uid} AS ${kind}, ${end} AS seq`);
   }
   return { uid: found.uid, seq: found.seq, names: sqlNames, step: undefined, ...sizeOf(header) };
+}
+
+/**
+ * Throws INVALID_ARGUMENT if another column could be the uid, key or number as well as the one that its name selected.
+ * The first row of data rules some columns out: text is no number, and an id that starts at 1 only numbers the rows.
+ */
+export function requireNoRival(
+  { header, firstRow, columns }: { readonly header: readonly string[]; readonly firstRow: readonly string[]; readonly columns: Columns },
+  where: string,
+  kind: CounterKind,
+): void {
+  const names = header.map(normalizeName);
+  for (const [at, name] of names.entries()) {
+    if (at === columns.uid || at === columns.seq) continue;
+    const other = { name, value: firstRow[at] ?? '' };
+    const role = rivalsName(other, names[columns.uid] ?? '', kind) ? 'uid' : rivalsNumber(other, names[columns.seq] ?? '') ? 'seq' : undefined;
+    if (role === undefined) continue;
+    const listWith = (chosen: number): string => {
+      const found = { ...columns, [role]: chosen };
+      return names.map((_name, each) => (each === found.uid ? kind : each === found.seq ? 'seq' : '-')).join(',');
+    };
+    const choices = [columns[role], at].map((chosen) => `--columns=${listWith(chosen)} for ${show(header[chosen])}`);
+    throw invalid(`${where}: two columns may be the ${role === 'uid' ? kind : 'number'}: give ${choices.join(', or ')}`);
+  }
+}
+
+/** A column's normalised name, and its value in the first row of data. */
+interface Sample {
+  readonly name: string;
+  readonly value: string;
+}
+
+function rivalsName({ name, value }: Sample, chosen: string, kind: CounterKind): boolean {
+  if (chosen === kind || SEQUENCE_NAMES.test(chosen) || (kind === 'uid' && !/^\d*$/.test(value))) return false;
+  const isWeak = WEAK_NAMES.test(chosen);
+  if (name === 'id') return !(isWeak ? /^[01]$/ : /^\d+$/).test(value);
+  if (OTHER_NAMES.test(name) || isKnown(SEQ_NAMES, name)) return false;
+  return isKnown(KEY_NAMES, name) || ID_NAMES.test(name) || (isWeak && (kind === 'uid' || isName(value)));
+}
+
+/** `seq` beats a `value`, and `max_id` beats an unknown name, but a name of the next rank is too close to rule out. */
+function rivalsNumber({ name, value }: Sample, chosen: string): boolean {
+  const mayBeNumber = isKnown(SEQ_NAMES, name) ? !isName(value) : /^\d+$/.test(value);
+  if (!mayBeNumber || OTHER_NAMES.test(name) || isKnown(KEY_NAMES, name)) return false;
+  return rankOf(SEQ_NAMES, name) <= rankOf(SEQ_NAMES, chosen) + 1;
 }
 
 /** Assumes the order uid, number for a table without a header. Throws INVALID_ARGUMENT above three columns. */
@@ -112,6 +183,16 @@ function bestOf(ranks: readonly RegExp[], names: readonly string[]): number | un
     if (found.length > 0) return found.length === 1 ? found[0] : undefined;
   }
   return undefined;
+}
+
+/** Returns the index of the first pattern that matches, or the number of patterns if none does. */
+function rankOf(ranks: readonly RegExp[], name: string): number {
+  const rank = ranks.findIndex((pattern) => pattern.test(name));
+  return rank === -1 ? ranks.length : rank;
+}
+
+function isKnown(ranks: readonly RegExp[], name: string): boolean {
+  return ranks.some((pattern) => pattern.test(name));
 }
 
 /** Normalises `MAX(id)`, `maxId` and `Max ID` to `max_id`. */

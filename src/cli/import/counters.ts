@@ -123,6 +123,11 @@ export function isName(text: string): boolean {
   return /\p{L}/u.test(text) && !NULL.test(text) && !EXPONENT.test(text);
 }
 
+/** Quotes text for a suggested SQL or shell command. Text that could end the quotes or be expanded becomes 'NAME'. */
+export function quotedOrPlaceholder(text: string): string {
+  return /^[\p{L}\p{N}_ .:/@{}*-]{1,80}$/u.test(text) ? `'${text}'` : "'NAME'";
+}
+
 /** A 32-bit hash (the MurmurHash3 finalizer). It spreads both consecutive and evenly spaced uids. */
 function hashOf(name: bigint | string): number {
   let hash = typeof name === 'string' ? fnv1a(name) : Number(name & 0xffff_ffffn) ^ Math.imul(Number(name >> 32n), 0x9e37_79b1);

@@ -43,6 +43,8 @@ export interface ImportArgs extends ConnectionArgs {
   readonly source: ImportSource;
   /** `undefined` if the source has uids. */
   readonly keys: KeyOrigin | undefined;
+  /** True if the operator accepts keys that look damaged. */
+  readonly hasVerbatimKeys: boolean;
   /** Added to each number, as headroom for what the source still issues before it is stopped. */
   readonly margin: bigint;
   /** `apply` advances and then compares, `shadow` only compares, and `dry-run` only reads and validates. */
@@ -64,7 +66,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
     await confirm({ consequence, word: `import`, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
   }
   await using client = await connect(args);
-  const state = new ImportState(kind);
+  const state = new ImportState(kind, (warning) => voices.output.talk(`warning: ${warning}`));
   const stop = voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress)) : () => undefined;
   try {
     const tables = await tablesOf(args, state);
@@ -82,13 +84,22 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
       : error;
   } finally {
     stop();
+    // A restore estimates its bump from allocation rates, which do not include imports.
+    if (state.hasAdvanced)
+      voices.output.talk(
+        "no snapshot covers this import, so a restore with --bump auto could repeat its numbers: run 'seqctl snapshot save FILE' now",
+      );
   }
   const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
   print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
-  // A restore estimates its bump from allocation rates, which do not include imports.
-  if (mode === 'apply')
-    voices.output.talk("save a snapshot now ('seqctl snapshot save FILE'): restoring an older snapshot would not account for the imported numbers");
   return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
+}
+
+/** The two columns that were read from one table. */
+interface ReadColumns {
+  readonly table: string;
+  readonly counter: string;
+  readonly seq: string;
 }
 
 /** The counters read from the source, the progress of the import, and the result of the comparison. */
@@ -103,10 +114,31 @@ class ImportState {
   #behindCount = 0;
   readonly #behind: (CounterName & { readonly source: bigint; readonly current: bigint })[] = [];
   #leastAhead: bigint | undefined;
+  #rowCount = 0;
+  #mergedCount = 0;
+  readonly #columns: ReadColumns[] = [];
   readonly #kind: CounterKind;
+  readonly #warn: (warning: string) => void;
 
-  constructor(kind: CounterKind) {
+  constructor(kind: CounterKind, warn: (warning: string) => void) {
     this.#kind = kind;
+    this.#warn = warn;
+  }
+
+  /** Like the other reports of a reader, rows count only in the first pass, because the second one sees them again. */
+  add(counter: SourceCounter): void {
+    this.counters.add(counter);
+    if (this.hasAdvanced) return;
+    this.#rowCount += 1;
+    this.#mergedCount = this.#rowCount - this.counters.size;
+  }
+
+  columns(columns: ReadColumns): void {
+    if (!this.hasAdvanced) this.#columns.push(columns);
+  }
+
+  warn(warning: string): void {
+    if (!this.hasAdvanced) this.#warn(warning);
   }
 
   begin(step: 'checked' | 'advanced' | 'compared'): void {
@@ -120,7 +152,6 @@ class ImportState {
   }
 
   ignored(key: string): void {
-    // The second pass over the source sees the same keys again.
     if (this.hasAdvanced) return;
     this.#ignoredCount += 1;
     this.#ignoredKey ??= key;
@@ -133,7 +164,6 @@ class ImportState {
   compared({ uid, key, seq: source }: SourceCounter, current: bigint): void {
     const ahead = current - source;
     if (this.#leastAhead === undefined || ahead < this.#leastAhead) this.#leastAhead = ahead;
-    this.highest(current);
     if (ahead >= 0n) return;
     this.#behindCount += 1;
     if (this.#behind.length < EXAMPLES_MAX) this.#behind.push({ ...(key === undefined ? { uid } : { key }), source, current });
@@ -148,12 +178,13 @@ class ImportState {
   }
 
   result(mode: ImportArgs['mode']) {
-    if (mode === 'dry-run') for (const { seq } of this.counters) this.highest(seq);
+    if (mode !== 'apply') for (const { seq } of this.counters) this.highest(seq);
     const compared = { behindCount: this.#behindCount, behind: this.#behind, leastAhead: this.#leastAhead };
     const { size } = this.counters;
     const [first] = this.counters;
     const counts = this.#kind === 'uid' ? { uidCount: size, keyCount: 0 } : { uidCount: 0, keyCount: size };
-    return { ...counts, keyExample: first?.key, ...this.ignoredKeys, highest: this.#highest, ...compared };
+    const read = { rowCount: this.#rowCount, mergedCount: this.#mergedCount, columns: this.#columns };
+    return { ...counts, ...read, keyExample: first?.key, ...this.ignoredKeys, highest: this.#highest, ...compared };
   }
 }
 
@@ -167,7 +198,7 @@ interface Table {
 
 /** Imports only the reader that the source needs, because the readers depend on optional packages. */
 async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> {
-  const { source, keys } = args;
+  const { source, keys, hasVerbatimKeys } = args;
   if (source.type === 'redis') {
     const { redisPairs } = await optionalPackage('ioredis', () => import('./redis.js'));
     const { redis } = source;
@@ -177,13 +208,25 @@ async function tablesOf(args: ImportArgs, state: ImportState): Promise<Table[]> 
   const { pairsOf } = await optionalPackage('csv-parse', () => import('./tables.js'));
   const texts =
     source.type === 'commands'
-      ? source.commands.map((command) => ({ name: 'command output', chunks: () => readCommandOutput(command) }))
+      ? source.commands.map((command, at, { length }) => ({
+          name: length === 1 ? 'command output' : `output of command ${at + 1}`,
+          chunks: () => readCommandOutput(command),
+        }))
       : source.files.map((file) =>
           file === '-' ? { name: 'standard input', chunks: () => process.stdin } : { name: file, chunks: () => readFileChunks(file) },
         );
   return texts.map(({ name, chunks }) => ({
     name,
-    read: () => pairsOf({ chunks: chunks(), name, columns: source.columns, keys }),
+    read: () =>
+      pairsOf({
+        chunks: chunks(),
+        name,
+        columns: source.columns,
+        keys,
+        hasVerbatimKeys,
+        onColumns: (columns) => state.columns({ table: name, ...columns }),
+        onWarning: (warning) => state.warn(warning),
+      }),
     whereOf: (_name, line) => `${name}:${line}`,
   }));
 }
@@ -203,7 +246,7 @@ async function readAll(tables: readonly Table[], state: ImportState): Promise<vo
   for (const [at, { name, read }] of tables.entries()) {
     let isEmpty = true;
     for await (const pair of read()) {
-      state.counters.add({ ...pair, row: at * LINES_MAX + pair.line });
+      state.add({ ...pair, row: at * LINES_MAX + pair.line });
       isEmpty = false;
     }
     if (!isEmpty) continue;
@@ -301,6 +344,11 @@ function summaryText(body: ReturnType<ImportState['result']> & { readonly source
       ? `${uidCount.toLocaleString('en-US')} uids of ${source}`
       : `${keyCount.toLocaleString('en-US')} keys of ${source}, such as ${show(keyExample)}`;
   const lines = [`${read}; the highest number is ${highest}`];
+  const kind = keyCount === 0 ? 'uid' : 'key';
+  for (const { table, counter, seq } of body.columns)
+    lines.push(`${table}: the ${kind} is column ${show(counter)}, the number is column ${show(seq)}`);
+  const [rows, merged] = [body.rowCount, body.mergedCount].map((count) => count.toLocaleString('en-US'));
+  lines.push(`${rows} rows were read, and ${merged} merged into an earlier row of the same ${kind}`);
   if (ignoredCount > 0)
     lines.push(`${ignoredCount} keys are not ${keyCount === 0 ? 'uid ' : ''}counters and were skipped, such as ${show(ignoredExample)}`);
   if (mode === 'dry-run') lines.push('nothing was changed');

@@ -1,8 +1,11 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcessByStdio, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { createReadStream } from 'node:fs';
+import type { Readable } from 'node:stream';
+import { systemClock } from '../../base/clock.js';
 import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
-import { decodeChunks } from '../../base/text-file.js';
+import { decodeChunks, limitLines } from '../../base/text-file.js';
+import { escapeControls } from '../output.js';
 
 /** How many leading bytes are used to detect the file type. They include the first entry names of a workbook. */
 const SNIFFED_BYTES = 4_096;
@@ -23,6 +26,15 @@ const OTHER_FORMATS: readonly { readonly prefix: string; readonly marker?: strin
   ...['{', '['].map((prefix) => ({ prefix, description: "JSON: let jq print it as CSV, such as jq -r '.[] | [.uid, .seq] | @csv'" })),
 ];
 
+/** Shells that may know `pipefail`, best first. Debian's sh does not, and these options make bash behave like it. */
+const SHELLS = [['/bin/sh'], ['bash', '--posix', '+B', '-O', 'xpg_echo']] as const;
+/** How psql and mysql report a failed statement. Without ON_ERROR_STOP, or with --force, they still exit with 0. */
+const DATABASE_ERROR = /^(?:psql:.*? )?(?:ERROR|FATAL)(?::  | \d+ \().*/m;
+/** How much of a command's stderr is kept, so that an error that spans two chunks is found. */
+const STDERR_KEPT_CHARS = 1_024;
+/** How long stderr may stay open after the command has exited. A tunnel that it started may hold it for ever. */
+const STDERR_WAIT_MS = 1_000;
+
 /** Streams a file. Throws INVALID_ARGUMENT if it cannot be read. */
 export async function* readFileChunks(file: string): AsyncGenerator<Uint8Array> {
   try {
@@ -36,25 +48,47 @@ export async function* readFileChunks(file: string): AsyncGenerator<Uint8Array> 
 
 /**
  * Streams the output of a shell command such as psql or mysql. The command handles its own login and may prompt on the
- * terminal. Throws INVALID_ARGUMENT on a non-zero exit, because the output may be incomplete.
+ * terminal. Throws INVALID_ARGUMENT if any part of it fails, because the output may be incomplete.
  */
 export async function* readCommandOutput(command: string): AsyncGenerator<Uint8Array> {
-  const child = spawn(command, { shell: true, stdio: ['ignore', 'pipe', 'inherit'] });
-  const closed = once(child, 'close') as Promise<[code: number | null, signal: string | null]>;
+  const child = spawnShell(command);
+  const exited = once(child, 'exit') as Promise<[code: number | null, signal: string | null]>;
+  let stderr = '';
+  let databaseError: string | undefined;
+  child.stderr.setEncoding('utf8').on('data', (text: string) => {
+    process.stderr.write(escapeControls(text.replaceAll('\r\n', '\n')));
+    stderr = stderr.slice(-STDERR_KEPT_CHARS) + text;
+    databaseError ??= DATABASE_ERROR.exec(stderr)?.[0];
+  });
+  const failure = (how: string): SeqError => new SeqError('INVALID_ARGUMENT', `the command ${how}, so counters may be missing: ${show(command)}`);
   try {
     yield* child.stdout as AsyncIterable<Uint8Array>;
-    const [code, signal] = await closed;
-    if (code !== 0)
-      throw new SeqError('INVALID_ARGUMENT', `the command ended with ${signal ?? `exit code ${code}`}, so counters may be missing: ${show(command)}`);
+    const [code, signal] = await exited;
+    const cancel = systemClock.after(STDERR_WAIT_MS, () => child.stderr.destroy());
+    if (!child.stderr.closed) await once(child.stderr, 'close');
+    cancel();
+    if (code !== 0) throw failure(`ended with ${signal ?? `exit code ${code}`}`);
+    if (databaseError !== undefined) throw failure(`reported ${show(databaseError)}`);
   } finally {
     // If the reader stops early, closing the pipe terminates a command that is still writing.
     child.stdout.destroy();
   }
 }
 
+/** Starts a shell that fails if any step or any part of a pipeline fails. */
+function spawnShell(command: string): ChildProcessByStdio<null, Readable, Readable> {
+  const stdio: ['ignore', 'pipe', 'pipe'] = ['ignore', 'pipe', 'pipe'];
+  for (const [shell, ...options] of SHELLS) {
+    const args = [...options, '-e', '-o', 'pipefail', '-c'];
+    if (spawnSync(shell, [...args, ':'], { stdio: 'ignore' }).status === 0) return spawn(shell, [...args, command], { stdio });
+  }
+  if (!command.includes('|')) return spawn(command, { shell: true, stdio });
+  throw new SeqError('INVALID_ARGUMENT', 'no shell here reports a failure inside a pipeline: install bash, or save the rows and use --file');
+}
+
 /** Decodes a file or pipe into text chunks with '\n' line endings. Throws INVALID_ARGUMENT for OTHER_FORMATS. */
 export function decodeInput(chunks: AsyncIterable<Uint8Array | string>, name: string): AsyncGenerator<string> {
-  return decodeChunks(rejectOtherFormats(chunks, name));
+  return limitLines(decodeChunks(rejectOtherFormats(chunks, name)), name);
 }
 
 async function* rejectOtherFormats(chunks: AsyncIterable<Uint8Array | string>, name: string): AsyncGenerator<Uint8Array> {

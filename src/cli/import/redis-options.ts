@@ -71,7 +71,9 @@ function parseUrl(text: string): URL {
 }
 
 function readTlsFile(file: string | undefined): string | undefined {
-  return file === undefined ? undefined : readTextFile(file, 'TLS file');
+  const text = file === undefined ? undefined : readTextFile(file, 'TLS file');
+  if (text?.includes('-----BEGIN ') === false) throw invalid(`the TLS file '${file}' has no certificate or key in PEM format`);
+  return text;
 }
 
 function invalid(message: string): SeqError {

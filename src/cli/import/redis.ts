@@ -1,7 +1,8 @@
+import { isIP } from 'node:net';
 import { Cluster, Redis, ReplyError } from 'ioredis';
 import { messageOf, SeqError, show } from '../../base/errors.js';
 import { ExternalSystemError } from '../../daemon/exit.js';
-import { type Pair, parseKeyPair, parsePair, parseSourceKey } from './counters.js';
+import { type Pair, parseKeyPair, parsePair, parseSourceKey, quotedOrPlaceholder } from './counters.js';
 import { type RedisAddress, redisName, type RedisOptions } from './redis-options.js';
 
 /** The COUNT hint of SCAN, which bounds how long each call blocks Redis. */
@@ -11,6 +12,16 @@ const TIMEOUT_MS = 10_000;
 /** The number of hash slots in a Redis Cluster. */
 const CLUSTER_SLOTS = 16_384;
 
+/** How much of a value is read. Every counter is shorter, whereas a cached page beside it may have megabytes. */
+const VALUE_BYTES_MAX = 128;
+/** How many whole values are read at once if the user may not run GETRANGE. */
+const GET_COUNT = 32;
+/** Names of locks, which hold a token or a time and never a counter. */
+const LOCK_NAME = /(?:^|[^\p{L}\p{N}])(?:lock|locked|mutex|lease)$/iu;
+/** A number that INCR does not write: padded, quoted or decimal, in JSON, serialised by PHP or Java, or binary. */
+const ENCODED_NUMBER =
+  /^[\s"'[]*[+-]?\d[\d.,]*(?:e\+?\d+|L)?[\s"'\]]*$|"(?:seq|val|value|count|counter|(?:max|last|cur)\w*)" *: *"?\d|^(?:[id]:|s:\d+:")\d+"?;|java\.(?:lang\.(?:Long|Integer)|util\.concurrent\.atomic)|^(?=.*[^\P{Cc}\s]).{1,9}$/isu;
+
 /** Stands for a value that GET cannot read, such as a list or a hash. */
 const NOT_A_STRING = Symbol('no string');
 
@@ -19,7 +30,7 @@ export interface RedisSource extends RedisOptions {
   readonly prefix: string;
   /** If true, the text after the prefix is imported as a key instead of a uid. */
   readonly hasKeys?: boolean;
-  /** Keys to skip, without the prefix. They hold numbers but are not counters. */
+  /** Keys to skip because they are not counters, without the prefix. `*` matches any text. */
   readonly except: readonly string[];
   /** Called for each skipped key, which has the prefix but is not a uid's counter. */
   readonly onIgnored: (key: string) => void;
@@ -48,6 +59,8 @@ export async function* redisPairs(source: RedisSource): AsyncGenerator<Pair> {
 class Connection {
   /** The prefix of this connection's error messages. */
   readonly name: string;
+  /** False once Redis has denied GETRANGE. */
+  mayGetRange = true;
   readonly #redis: Redis;
 
   constructor(redis: Redis, address: RedisAddress) {
@@ -77,7 +90,7 @@ class Connection {
 
 /** Connects without automatic reconnects, which could resume a scan midway. Throws UNAVAILABLE if unreachable. */
 async function open(source: RedisSource, { host, port }: RedisAddress): Promise<Connection> {
-  const redis = new Redis({ ...optionsOf(source), host, port, lazyConnect: true });
+  const redis = new Redis({ ...optionsOf(source, host), host, port, lazyConnect: true });
   const connection = new Connection(redis, { host, port });
   let cause: unknown;
   redis.on('error', (error) => {
@@ -103,11 +116,13 @@ function adviceOnTls({ tls }: RedisSource, message: string): string | undefined 
     : 'does it require a client certificate? if so, pass --redis-cert and --redis-key';
 }
 
-function optionsOf({ username, password, tls }: RedisSource) {
+function optionsOf({ username, password, tls }: RedisSource, host: string) {
   return {
     ...(username === undefined ? {} : { username }),
     ...(password === undefined ? {} : { password }),
-    ...(tls === undefined ? {} : { tls }),
+    // Hosted servers route by the server name, which Node sends only on request. It must not be an address (RFC 6066).
+    ...(tls === undefined ? {} : { tls: isIP(host) === 0 ? { ...tls, servername: host } : tls }),
+    protocol: 2,
     connectTimeout: TIMEOUT_MS,
     commandTimeout: TIMEOUT_MS,
     retryStrategy: null,
@@ -121,9 +136,9 @@ function optionsOf({ username, password, tls }: RedisSource) {
 /** Throws INVALID_ARGUMENT for a Sentinel, which has no keys, and UNAVAILABLE for a stale replica. */
 async function modeOf(connection: Connection): Promise<'standalone' | 'cluster'> {
   const server = await connection.send(async (redis) => {
-    // Every user may run HELLO. Versions before 6 lack it, but also lack the ACLs that could deny INFO.
-    const hello = await redis.call('HELLO').catch((error: unknown) => {
-      if (/unknown command/i.test(messageOf(error))) return undefined;
+    // HELLO needs no permission in current versions, but 6.0 needs its argument. Older versions and proxies have INFO.
+    const hello = await redis.call('HELLO', 2).catch((error: unknown) => {
+      if (error instanceof ReplyError) return undefined;
       throw error;
     });
     if (Array.isArray(hello)) return { mode: String(hello[hello.indexOf('mode') + 1]), role: String(hello[hello.indexOf('role') + 1]) };
@@ -155,7 +170,7 @@ async function* scanCluster(source: RedisSource): AsyncGenerator<Pair> {
 
 async function mastersOf(source: RedisSource): Promise<RedisAddress[]> {
   const cluster = new Cluster([{ host: source.host, port: source.port }], {
-    redisOptions: optionsOf(source),
+    redisOptions: optionsOf(source, source.host),
     lazyConnect: true,
     enableReadyCheck: false,
     clusterRetryStrategy: null,
@@ -198,53 +213,95 @@ async function slotsOf(masters: readonly Connection[]): Promise<string> {
 
 async function* scanServer(connection: Connection, source: RedisSource): AsyncGenerator<Pair> {
   const pattern = `${escaped(source.prefix)}*`;
+  const except = source.except.map((glob) => new RegExp(`^${glob.replaceAll(/[$()+.?[\\\]^{|}]/g, '\\$&').replaceAll('*', '.*')}$`, 's'));
   let cursor = '0';
   do {
     const [next, keys] = await connection.send((redis) => redis.scan(cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT));
     cursor = next;
     const candidates: string[] = [];
     for (const key of keys) {
-      if (mayBeCounter(key, source)) candidates.push(key);
+      if (mayBeCounter(key.slice(source.prefix.length), source, except)) candidates.push(key);
       else source.onIgnored(key);
     }
-    const replies = await connection.send(async (redis) => redis.pipeline(candidates.map((key) => ['get', key])).exec());
+    const values = await valuesOf(connection, candidates);
     for (const [at, key] of candidates.entries()) {
-      const [error, value] = replies?.[at] ?? [new Error('no answer')];
-      if (error !== null && !messageOf(error).startsWith('WRONGTYPE')) throw connection.failure(error);
-      const pair = (source.hasKeys === true ? keyPairOf : pairOf)(key, { value: error === null ? value : NOT_A_STRING, prefix: source.prefix });
-      if (pair === undefined) source.onIgnored(key);
-      else yield pair;
+      const value = values[at] ?? '';
+      const pair = pairOf(key, value, source);
+      if (pair !== undefined) yield pair;
+      else {
+        await requireNoCounter(connection, { key, value }, source);
+        source.onIgnored(key);
+      }
     }
   } while (cursor !== '0');
 }
 
-/** A key such as `42:lock` is other data of a uid. Without a prefix, only keys that are uids can be counters. */
-function mayBeCounter(key: string, { prefix, except, hasKeys = false }: RedisSource): boolean {
-  const name = key.slice(prefix.length);
-  if (hasKeys) return !except.includes(name);
-  return uidIn(name) !== undefined || (prefix !== '' && !/^\d+[^\p{L}\p{N}]/u.test(name) && !except.includes(name));
+/** The start of a string, or '' if the key was deleted. */
+type Value = string | typeof NOT_A_STRING;
+
+async function valuesOf(connection: Connection, keys: readonly string[]): Promise<Value[]> {
+  const values: Value[] = [];
+  while (values.length < keys.length) {
+    const { mayGetRange } = connection;
+    const commands = mayGetRange
+      ? keys.map((key) => ['getrangeBuffer', key, 0, VALUE_BYTES_MAX - 1])
+      : keys.slice(values.length, values.length + GET_COUNT).map((key) => ['getBuffer', key]);
+    const replies = (await connection.send((redis) => redis.pipeline(commands).exec())) ?? [[new Error('no answer'), null]];
+    const failure = replies.find(([error]) => error !== null && !messageOf(error).startsWith('WRONGTYPE'))?.[0];
+    if (failure instanceof ReplyError && mayGetRange) connection.mayGetRange = false;
+    else if (failure !== undefined) throw connection.failure(failure);
+    else
+      for (const [error, value] of replies)
+        values.push(error !== null ? NOT_A_STRING : Buffer.isBuffer(value) ? value.toString('utf8', 0, VALUE_BYTES_MAX) : '');
+  }
+  return values;
 }
 
-/** Returns `undefined` if the key is not a counter or was deleted. Throws INVALID_ARGUMENT if it is ambiguous. */
-function pairOf(key: string, { value, prefix }: { readonly value: unknown; readonly prefix: string }): Pair | undefined {
+/** Without a prefix and without --keys, Redis is shared with other data, so a name without digits is not looked at. */
+function mayBeCounter(name: string, { prefix, hasKeys = false }: RedisSource, except: readonly RegExp[]): boolean {
+  if (!hasKeys && uidIn(name) !== undefined) return true;
+  if (except.some((pattern) => pattern.test(name))) return false;
+  return hasKeys || (/\d/.test(name) ? !LOCK_NAME.test(name) : prefix !== '');
+}
+
+/** Returns `undefined` if the key is not read as a counter. Throws INVALID_ARGUMENT if a counter is invalid. */
+function pairOf(key: string, value: Value, { prefix, hasKeys = false }: RedisSource): Pair | undefined {
   const name = key.slice(prefix.length);
-  const uid = uidIn(name);
   const where = `redis key ${show(key)}`;
-  if (uid !== undefined && value === NOT_A_STRING) throw invalid(`${where} holds a list, a hash or another type instead of a number`);
-  if (typeof value !== 'string') return undefined;
-  if (uid !== undefined) return parsePair({ uid, seq: value, line: 0 }, where);
-  if (!/^\d+$/.test(value)) return undefined;
-  const advice = `is --prefix right? if the key is not a counter, skip it with --except ${show(name)}; to import text, add --keys`;
-  throw invalid(`${where} holds the number ${show(value)}, and ${show(name)} is not a uid: ${advice}`);
+  // Redis does not find a name that is not UTF-8, because it was decoded. That must not pass for a deletion.
+  if (value === '' && hasKeys && name.includes('\ufffd')) parseSourceKey(name, where);
+  if (hasKeys) return value !== NOT_A_STRING && /^-?\d+$/.test(value) ? parseKeyPair({ key: name, seq: value, line: 0 }, where) : undefined;
+  const uid = uidIn(name);
+  if (uid === undefined || value === '') return undefined;
+  if (value === NOT_A_STRING) throw invalid(`${where} holds a list, a hash or another type instead of a number`);
+  return parsePair({ uid, seq: value, line: 0 }, where);
 }
 
-/** Returns `undefined` unless the value is an integer. Throws INVALID_ARGUMENT if a counter cannot be imported. */
-function keyPairOf(redisKey: string, { value, prefix }: { readonly value: unknown; readonly prefix: string }): Pair | undefined {
-  const key = redisKey.slice(prefix.length);
-  const where = `redis key ${show(redisKey)}`;
-  // GET does not find a name that is not UTF-8, because it was decoded. That must not pass for a deletion.
-  if (value === null) parseSourceKey(key, where);
-  return typeof value === 'string' && /^-?\d+$/.test(value) ? parseKeyPair({ key, seq: value, line: 0 }, where) : undefined;
+/** Throws INVALID_ARGUMENT if a key that was not read as a counter may still be one, or hold some. */
+async function requireNoCounter(
+  connection: Connection,
+  { key, value }: { readonly key: string; readonly value: Value },
+  { prefix, hasKeys = false }: RedisSource,
+): Promise<void> {
+  const name = key.slice(prefix.length);
+  const refusal = (what: string, otherwise: string): SeqError =>
+    invalid(
+      `redis key ${show(key)} ${what}: if it is not a counter, skip it with --except ${quotedOrPlaceholder(name)}, where * matches any text; ${otherwise}`,
+    );
+  if (LOCK_NAME.test(name)) return;
+  const exportIt = 'otherwise export it as CSV, and import that too';
+  if (value !== NOT_A_STRING) {
+    if (!ENCODED_NUMBER.test(value)) return;
+    if (hasKeys) throw refusal(`holds ${show(value)}, which may be a number in another format`, exportIt);
+    throw refusal(`holds the number ${show(value)}, and ${show(name)} is not a uid`, 'otherwise correct --prefix, or add --keys to import text');
+  }
+  const type = await connection
+    .send((redis) => redis.type(key))
+    .catch((error: unknown) => {
+      throw SeqError.is(error, 'INVALID_ARGUMENT') ? refusal('may be a hash of counters', 'with +type, the import can tell') : error;
+    });
+  // HINCRBY and ZINCRBY count too, and so may the types of modules.
+  if (!['none', 'list', 'set', 'stream'].includes(type)) throw refusal(`is of type ${show(type)}, which can hold counters`, exportIt);
 }
 
 /** Also accepts a uid in braces, which is a Redis Cluster hash tag. */

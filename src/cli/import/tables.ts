@@ -1,12 +1,32 @@
 import { pipeline } from 'node:stream';
 import { CsvError, parse } from 'csv-parse';
 import { SeqError, show } from '../../base/errors.js';
-import { type Columns, columnsByName, columnsByPosition, type CounterKind, isHeader, SegmentRows } from './columns.js';
-import { isName, type Pair, parseKeyPair, parsePair } from './counters.js';
+import { LINE_CHARS_MAX } from '../../base/text-file.js';
+import {
+  type Columns,
+  columnsByName,
+  columnsByPosition,
+  type CounterKind,
+  expectedRowsColumn,
+  isHeader,
+  isKnownHeader,
+  requireNoRival,
+  SegmentRows,
+} from './columns.js';
+import { isName, type Pair, parseKeyPair, parsePair, quotedOrPlaceholder } from './counters.js';
+import { DamagedKeys } from './damaged-keys.js';
 import { decodeInput } from './input.js';
 
-/** Far above any real row. A longer row is rejected before it can exhaust memory. */
-const ROW_BYTES_MAX = 1_048_576;
+/** How much text is searched for the separator and for a header below a title. */
+const LOOK_AHEAD_CHARS = 65_536;
+const TITLE_LINES_MAX = 20;
+/** What stands in the number column of a row of data that has no readable number. No header looks like this. */
+const NO_HEADER = /^(?:|null|none|nan|n\/?a|[^\p{L}]*|#.*|\d.*|[<([]null[>)\]])$/iu;
+const NUMBER_OR_NULL = /^(?:\d+(?:[. ]\d{3})*(?:\.\d+)?(?:e\+?\d+)?|null|\\N)$/i;
+/** The label of a spreadsheet's last row. */
+const TOTAL = /^(?:(?:grand |sub)?totals?|sum|summe|gesamt|合计|总计):?$/i;
+/** Row counts at which database clients cut a result by default. */
+const CLIENT_LIMITS: ReadonlySet<number> = new Set([200, 500, 1_000, 2_000, 10_000]);
 /** Separators in order of preference. A tab is never part of a number or name, whereas a comma often is. */
 const SEPARATORS = ['\t', ';', '|', ','];
 /** The backslash escapes of PostgreSQL's COPY and of mysql -B. */
@@ -23,6 +43,11 @@ export interface TableInput {
   readonly columns?: readonly string[] | undefined;
   /** `undefined` if the table has uids. */
   readonly keys?: KeyOrigin | undefined;
+  /** True if keys that look damaged are imported as they are, with a warning. */
+  readonly hasVerbatimKeys?: boolean;
+  /** Called once with the two columns that are read: their names in the header, or else their one-based positions. */
+  readonly onColumns?: (columns: { readonly counter: string; readonly seq: string }) => void;
+  readonly onWarning?: (warning: string) => void;
 }
 
 interface Row {
@@ -41,46 +66,111 @@ interface Row {
  * identifies the columns; without one they are uid and number. Throws INVALID_ARGUMENT for every ambiguous row, because
  * skipping it would leave a counter too low.
  */
-export async function* pairsOf({ chunks, name, columns: declared, keys }: TableInput): AsyncGenerator<Pair> {
+export async function* pairsOf(input: TableInput): AsyncGenerator<Pair> {
+  const { chunks, name, columns: declared, keys, onWarning = () => undefined } = input;
   const kind = keys === undefined ? 'uid' : 'key';
   let columns: Columns | undefined;
-  let header: readonly string[] | undefined;
+  let header: Row | undefined;
+  let isFirstRow = true;
   const segments = new SegmentRows();
-  for await (const row of rowsOf(decodeInput(chunks, name), name, kind)) {
+  const damaged = new DamagedKeys(input.hasVerbatimKeys === true ? onWarning : undefined);
+  const count = new RowCount(name, onWarning);
+  for await (const row of rowsOf(decodeInput(chunks, name), { name, kind, onWarning })) {
     const { cells, line } = row;
-    if (cells.every((cell) => cell === '') || isSeparatorLine(row) || repeatsHeader(cells, header)) continue;
+    if (cells.every((cell) => cell === '')) continue;
+    if (repeatsHeader(cells, header?.cells)) {
+      count.finish();
+      continue;
+    }
     const where = `${name}:${line}`;
     if (columns === undefined) {
-      const hasNames = isHeader(cells);
-      const names = declared ?? (hasNames ? cells : undefined);
+      const names = declared ?? (isHeader(cells) ? cells : undefined);
       columns =
         names === undefined ? columnsByPosition(cells, where, kind) : columnsByName(names, declared === undefined ? where : '--columns', kind);
-      if (hasNames) {
-        header = cells;
-        continue;
-      }
+      if (isHeader(cells) && !NO_HEADER.test(cells[columns.seq] ?? '')) header = row;
+      count.column = expectedRowsColumn(header?.cells ?? declared ?? []);
+      const titleOf = (at: number): string => header?.cells[at] ?? String(at + 1);
+      input.onColumns?.({ counter: titleOf(columns.uid), seq: titleOf(columns.seq) });
+      if (header !== undefined) continue;
     }
+    if (isFirstRow && header !== undefined && declared === undefined)
+      requireNoRival({ header: header.cells, firstRow: cells, columns }, `${name}:${header.line}`, kind);
+    isFirstRow = false;
     requireWidth(cells, columns, where);
     const [uid = '', seq = ''] = [cells[columns.uid], cells[columns.seq]];
     if (keys === undefined && isName(uid)) throw textKeyError(uid, columns, where);
     const pair =
       keys === undefined
         ? parsePair({ uid, seq, line }, where)
-        : parseKeyPair({ key: keyIn(row, { column: columns.uid, keys, where }), seq, line }, where);
+        : parseKeyPair({ key: keyIn(row, { column: columns.uid, keys, damaged, where }), seq, line }, where);
+    if (pair.key !== undefined) damaged.check(pair.key, where);
     if (columns.step !== undefined) segments.add({ end: pair.seq, step: cells[columns.step] ?? '' }, where);
+    count.add(cells, pair);
     yield pair;
   }
   segments.finish(kind);
+  damaged.finish();
+  count.finish();
+}
+
+/** Looks for missing rows, and for a row of totals, in one result. Concatenated files have one result per header. */
+class RowCount {
+  /** The index of the column in which the source states its number of rows, or -1. */
+  column = -1;
+  readonly #name: string;
+  readonly #onWarning: (warning: string) => void;
+  #count = 0;
+  #sum = 0n;
+  #last: { readonly cells: readonly string[]; readonly pair: Pair } | undefined;
+
+  constructor(name: string, onWarning: (warning: string) => void) {
+    this.#name = name;
+    this.#onWarning = onWarning;
+  }
+
+  add(cells: readonly string[], pair: Pair): void {
+    this.#count += 1;
+    this.#sum += pair.seq;
+    this.#last = { cells, pair };
+  }
+
+  /** Call after the last row of a result. Throws INVALID_ARGUMENT if the source has stated another number of rows. */
+  finish(): void {
+    if (this.#last === undefined) return;
+    const [count, sum, { cells, pair }] = [this.#count, this.#sum, this.#last];
+    [this.#count, this.#sum, this.#last] = [0, 0n, undefined];
+    const where = `${this.#name}:${pair.line}`;
+    const expected = cells[this.column] ?? '';
+    if (this.column !== -1 && expected.replaceAll(/\D/g, '') !== String(count))
+      throw invalid(`${where}: the result ends after ${count} rows, but expected_rows is ${show(expected)}: did a limit or an error cut it short?`);
+    if (this.column === -1 && CLIENT_LIMITS.has(count))
+      this.#onWarning(`${where}: the result has exactly ${count} rows, so a client may have cut it: add a column expected_rows to the query`);
+    if (pair.key !== undefined && (TOTAL.test(pair.key) || (count > 3 && sum > 0n && sum === 2n * pair.seq)))
+      this.#onWarning(`${where}: ${show(pair.key)} looks like a row of totals, but is read as a key: remove the row if it is no counter`);
+  }
 }
 
 /**
  * Splits text into rows, detecting the separator. Throws INVALID_ARGUMENT for unbalanced quotes, because the following
  * rows could otherwise be read as part of one field.
  */
-async function* rowsOf(text: AsyncGenerator<string>, name: string, kind: CounterKind): AsyncGenerator<Row> {
-  const { first, all } = await lookAhead(text);
-  const separator = separatorOf(first);
-  if (kind === 'key') requireOneSeparator(first, { separator, name });
+async function* rowsOf(
+  text: AsyncGenerator<string>,
+  { name, kind, onWarning }: { readonly name: string; readonly kind: CounterKind; readonly onWarning: (warning: string) => void },
+): AsyncGenerator<Row> {
+  const buffered = await lookAhead(text);
+  const lines = buffered.slice(0, LOOK_AHEAD_CHARS).split('\n');
+  // Excel declares the separator in a `sep=` line.
+  const declared = /^"?sep=([^"])"?[,;\t]*$/i.exec(lines[0] ?? '')?.[1];
+  const skippedCount = Math.max(declared === undefined ? 0 : 1, titleLength(lines));
+  const title = lines.slice(0, skippedCount).findIndex((line, at) => /\p{L}/u.test(line) && (at > 0 || declared === undefined));
+  if (title !== -1) onWarning(`${name}:${title + 1}: skipped the title ${show(lines[title])} above the header in line ${skippedCount + 1}`);
+  // Keep leading tabs, because they are separators too.
+  const first = lines.slice(skippedCount).find((line) => /\S/.test(line)) ?? '';
+  const separator = declared ?? separatorOf(first);
+  if (kind === 'key' && declared === undefined) requireOneSeparator(first, { separator, name });
+  // Skipped lines become empty lines, so that the line numbers stay right.
+  const all = prepend('\n'.repeat(Math.max(0, skippedCount - 1)) + buffered.slice(lines.slice(0, skippedCount).join('\n').length), text);
   const parser = parse({
     delimiter: separator,
     record_delimiter: '\n',
@@ -89,7 +179,7 @@ async function* rowsOf(text: AsyncGenerator<string>, name: string, kind: Counter
     trim: separator !== '\t' && kind === 'uid',
     raw: kind === 'key',
     relax_column_count: true,
-    max_record_size: ROW_BYTES_MAX,
+    max_record_size: LINE_CHARS_MAX,
   });
   // An input error destroys the parser and is thrown by the loop below, so the callback can ignore it.
   pipeline(all, parser, () => undefined);
@@ -108,20 +198,30 @@ async function* rowsOf(text: AsyncGenerator<string>, name: string, kind: Counter
   }
 }
 
-/** Peeks at the first non-blank line, which may be truncated. `all` still yields the complete text. */
-async function lookAhead(text: AsyncGenerator<string>): Promise<{ readonly first: string; readonly all: AsyncGenerator<string> }> {
+/** Reads at least LOOK_AHEAD_CHARS, or all of a shorter text. */
+async function lookAhead(text: AsyncGenerator<string>): Promise<string> {
   let buffered = '';
-  for (;;) {
-    const start = buffered.search(/\S/);
-    const end = start === -1 ? -1 : buffered.indexOf('\n', start);
-    const chunk = end === -1 && buffered.length < ROW_BYTES_MAX ? await text.next() : undefined;
-    if (chunk === undefined || chunk.done === true) {
-      // Keep leading tabs, because they are separators too.
-      const first = buffered.slice(buffered.lastIndexOf('\n', Math.max(0, start)) + 1, end === -1 ? undefined : end);
-      return { first, all: prepend(buffered, text) };
-    }
+  while (buffered.length < LOOK_AHEAD_CHARS) {
+    const chunk = await text.next();
+    if (chunk.done === true) break;
     buffered += chunk.value;
   }
+  return buffered;
+}
+
+/** Returns the number of lines above a header with known names, or 0 if there is none or one of them may be a counter. */
+function titleLength(lines: readonly string[]): number {
+  for (const [at, line] of lines.slice(0, TITLE_LINES_MAX + 1).entries()) {
+    const cells = line.split(separatorOf(line)).map(withoutQuotes);
+    if (isKnownHeader(cells)) return at;
+    const filled = line
+      .split(/[\t;|,]/)
+      .map(withoutQuotes)
+      .filter((cell) => cell !== '');
+    // A client's error message is no title either: it may stand in the place of rows.
+    if ((filled.length > 1 && filled.some((cell) => NUMBER_OR_NULL.test(cell))) || /\b(?:error|fatal)\b/i.test(line)) return 0;
+  }
+  return 0;
 }
 
 async function* prepend(buffered: string, rest: AsyncGenerator<string>): AsyncGenerator<string> {
@@ -134,10 +234,8 @@ async function* prepend(buffered: string, rest: AsyncGenerator<string>): AsyncGe
 }
 
 function separatorOf(line: string): string {
-  // Excel declares the separator in a `sep=` line.
-  const declared = /^"?sep=([^\n"])"?$/i.exec(line)?.[1];
   const outsideOfQuotes = line.replaceAll(/"[^"]*"/g, '');
-  return declared ?? SEPARATORS.find((separator) => outsideOfQuotes.includes(separator)) ?? ',';
+  return SEPARATORS.find((separator) => outsideOfQuotes.includes(separator)) ?? ',';
 }
 
 /** A key such as `auth0|42` in the first row would make its own character the separator. */
@@ -154,20 +252,23 @@ function requireOneSeparator(line: string, { separator, name }: { readonly separ
  */
 function keyIn(
   { fields, raw, separator }: Row,
-  { column, keys, where }: { readonly column: number; readonly keys: KeyOrigin; readonly where: string },
+  { column, keys, damaged, where }: { readonly column: number; readonly keys: KeyOrigin; readonly damaged: DamagedKeys; readonly where: string },
 ): string {
   const text = fields[column] ?? '';
   const ambiguous = (why: string): SeqError => invalid(`${where}: the key ${show(text)} ${why}`);
-  const asCsv = 'if it is meant as it is, put it in quotes in a comma-separated file';
+  const report = (why: string): void => damaged.report({ key: text, where }, why);
   if (text.includes('\n')) throw ambiguous('has a line break, which may be CR, LF or both: advance this key with a client');
   if (separator !== '\t' && raw.includes(`"${text.replaceAll('"', '""')}"`)) return text;
-  if (text === 'NULL' || text === '\\N') throw ambiguous(`is how databases print NULL: ${asCsv}`);
-  if (text !== text.trim()) throw ambiguous(`begins or ends with white space: ${asCsv}`);
-  if (separator !== '\t') return text;
-  if (keys === 'unknown' && /\\|^".*"$/.test(text)) throw ambiguous(`may be quoted or escaped: for a dump, use --from postgres or mysql; ${asCsv}`);
+  if (text === 'NULL' || text === '\\N') report('is how databases print NULL');
+  if (text !== text.trim()) report('begins or ends with white space');
+  if (separator !== '\t' || text === '\\N') return text;
+  // A spreadsheet quotes only the fields that contain a comma or a quote.
+  if (keys === 'unknown' ? /\\|^".*"$/.test(text) : /^".*(?:,|"").*"$/.test(text))
+    report('may be quoted or escaped (--from postgres and mysql undo the escapes of a dump, but no quotes)');
+  if (keys === 'unknown') return text;
   return text.replaceAll(/\\(.?)/gs, (_escape, letter: string) => {
     const character = ESCAPES[letter];
-    if (character === undefined) throw ambiguous(`has a backslash that is not escaped: ${asCsv}`);
+    if (character === undefined) throw ambiguous('has a backslash that is not escaped: if it is meant as it is, use --from csv with --verbatim-keys');
     return character;
   });
 }
@@ -181,13 +282,8 @@ function withoutQuotes(cell: string): string {
 
 function causeOf({ code }: CsvError): string {
   if (code === 'CSV_MAX_RECORD_SIZE')
-    return `a row has more than ${ROW_BYTES_MAX} characters: is a quote missing, or is this not a table of uids and numbers?`;
+    return `a row has more than ${LINE_CHARS_MAX} characters: is a quote missing, or is this not a table of uids and numbers?`;
   return 'the quotes of this row do not match: a field that contains a quote must be quoted, with the inner quote doubled';
-}
-
-/** True for Excel's `sep=` line, which declares the separator. */
-function isSeparatorLine({ line, cells }: Row): boolean {
-  return line === 1 && /^sep=/i.test(cells[0] ?? '');
 }
 
 /** Concatenated files repeat the header row. */
@@ -204,7 +300,8 @@ function requireWidth(cells: readonly string[], { width, fieldCount }: Columns, 
 
 /** Text such as Leaf's `biz_tag` needs --keys. It is never assumed, because key '42' and uid 42 are two counters. */
 function textKeyError(name: string, { names }: Columns, where: string): SeqError {
-  const query = `SELECT CASE ${names.uid} WHEN ${show(name)} THEN 1 END AS uid, ${names.seq} AS seq`;
+  if (TOTAL.test(name)) return invalid(`${where}: ${show(name)} is not a uid: remove the row of totals`);
+  const query = `SELECT CASE ${names.uid} WHEN ${quotedOrPlaceholder(name)} THEN 1 END AS uid, ${names.seq} AS seq`;
   return invalid(
     `${where}: a uid must be a whole number in [0, 2^64), got ${show(name)}: add --keys to import text as keys, or let the query give each name its uid, such as ${query}`,
   );

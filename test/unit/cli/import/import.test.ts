@@ -77,6 +77,9 @@ describe('seqctl import', () => {
         margin: '0',
         uidCount: 3_000,
         keyCount: 0,
+        rowCount: 12_000,
+        mergedCount: 9_000,
+        columns: [{ table: source, counter: '1', seq: '2' }],
         ignoredCount: 0,
         highest: '11999',
         behindCount: 0,
@@ -130,6 +133,33 @@ describe('seqctl import', () => {
     expect([before.code, before.out.includes("key 'order': 9000000000 in the source, 0 in seqsvr")]).to.deep.equal([1, true]);
     expect(JSON.parse((await run('--keys', '--file', file, '--yes', '-o', 'json')).out)).to.include({ uidCount: 0, keyCount: 2, behindCount: 0 });
     expect([...(await client.nextManyKeys(['42', 'order'])), await client.next(42)]).to.deep.equal([5_001n, 9_000_000_001n, 1n]);
+  });
+
+  it('prints the columns, the merged rows and the highest number of the source in every mode', async () => {
+    const args = ['--command', `cat ${fileOf('Report\nid,user_id,last_seq\n1,42,5000\n2,42,70\n3,43,9\n')}`];
+    for (const mode of ['--dry-run', '--shadow', '--yes']) {
+      const { out, told } = await run(...args, mode);
+      expect(out, mode)
+        .to.include('the highest number is 5000')
+        .and.include("the uid is column 'user_id', the number is column 'last_seq'")
+        .and.include('3 rows were read, and 1 merged');
+      expect(told.match(/warning: command output:1: skipped the title/g), mode).to.have.lengthOf(1);
+      expect(told.includes('no snapshot covers this import'), mode).to.equal(mode === '--yes');
+    }
+  });
+
+  it('says that no snapshot covers an import that failed after it advanced counters', async () => {
+    const file = fileOf('1,10\n');
+    const { code, told } = await run('--command', `cat ${file}; rm ${file}; echo x > ${file}`, '--yes');
+    expect([code, told.includes('no snapshot covers this import')], told).to.deep.equal([2, true]);
+  });
+
+  it('accepts the flags that its errors suggest', async () => {
+    const args = ['--keys', '--file', fileOf('owner,name,seq\nada,why?,500\n')];
+    await refused(args, "--columns=-,key,seq for 'name'");
+    await refused([...args, '--columns=-,key,seq'], '--verbatim-keys');
+    const ran = await run(...args, '--columns=-,key,seq', '--verbatim-keys', '--yes');
+    expect([ran.code, await client.key('why?').next()], ran.told).to.deep.equal([0, 501n]);
   });
 
   async function lifted(args: readonly string[], comes: Readonly<Record<string, bigint>>): Promise<void> {

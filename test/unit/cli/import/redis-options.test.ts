@@ -44,10 +44,12 @@ describe('parseRedis', () => {
 
   it('is spoken to by TLS when there are files for it', () => {
     const ca = join(folder, 'ca.crt');
-    writeFileSync(ca, 'PEM\n');
-    expect(parse('db:1', { 'redis-ca': ca }).tls).to.deep.equal({ ca: 'PEM\n' });
+    writeFileSync(ca, '-----BEGIN CERTIFICATE-----\n');
+    expect(parse('db:1', { 'redis-ca': ca }).tls).to.deep.equal({ ca: '-----BEGIN CERTIFICATE-----\n' });
     expect(refusal(() => parse('redis://db:1', { 'redis-ca': ca }))).to.contain('use rediss:// instead of redis://');
     expect(refusal(() => parse('db:1', { 'redis-key': join(folder, 'none') }))).to.contain('cannot be read');
+    writeFileSync(ca, 'a log\n');
+    expect(refusal(() => parse('db:1', { 'redis-ca': ca }))).to.contain('has no certificate or key in PEM format');
   });
 
   it('is refused with the rule, and never with a password', () => {

@@ -7,9 +7,9 @@ type Reply = string | null | Error | readonly Reply[];
 /** What a server answers, by command. */
 type Script = Readonly<Record<string, Reply | (() => Reply)>>;
 
-const STANDALONE = { HELLO: ['server', 'redis', 'mode', 'standalone', 'role', 'master'] };
+const STANDALONE = { 'HELLO 2': ['server', 'redis', 'mode', 'standalone', 'role', 'master'] };
 const SCAN = 'scan 0 MATCH seq:* COUNT 2000';
-const GONE: Script = { HELLO: ['mode', 'standalone', 'role', 'replica'], 'info replication': 'role:slave\r\nmaster_link_status:down\r\n' };
+const GONE: Script = { 'HELLO 2': ['mode', 'standalone', 'role', 'replica'], 'info replication': 'role:slave\r\nmaster_link_status:down\r\n' };
 
 /** What a real one does is tried in test/jepsen/import.test.ts; here are the states that it is seldom in. */
 describe('an import from Redis', () => {
@@ -53,6 +53,7 @@ describe('an import from Redis', () => {
       'get s[1]:note': 'hello',
       'get s[1]:8': null,
       'get s[1]:list': new Error('WRONGTYPE no string'),
+      'type s[1]:list': 'list',
       'scan 9 MATCH s\\[1\\]:* COUNT 2000': ['0', ['s[1]:{42}']],
       'get s[1]:{42}': '70',
     };
@@ -69,6 +70,55 @@ describe('an import from Redis', () => {
   it('does not take a name that is not UTF-8 for a deleted key', async () => {
     script = { ...STANDALONE, [SCAN]: ['0', ['seq:caf\ufffd']], 'get seq:caf\ufffd': null };
     expect(await imported({ hasKeys: true })).to.include('a key must be well-formed UTF-8');
+  });
+
+  it('reads only the start of each value', async () => {
+    script = { ...STANDALONE, [SCAN]: ['0', ['seq:a', 'seq:page']], 'getrange seq:a 0 127': '5', 'getrange seq:page 0 127': '<html>' };
+    expect(await imported({ hasKeys: true })).to.equal("'a':5, not seq:page");
+  });
+
+  it('skips a value that may be a counter only if --except names it', async () => {
+    const other = new Error('WRONGTYPE');
+    const numbers = ['500.5', ' 500', '"500"', '500\n', 'i:500;', '["java.lang.Long",500]', '{"seq":500}', '\0\0\0\0\0\0\u0001t'];
+    const cases: readonly (readonly [hasKeys: boolean, value: Reply, type?: Reply])[] = [
+      ...numbers.map((value) => [true, value] as const),
+      [false, '500'],
+      [false, other, 'hash'],
+      [true, other, 'zset'],
+      [true, other, new Error('NOPERM')],
+    ];
+    for (const [hasKeys, value, type = 'string'] of cases) {
+      script = { ...STANDALONE, [SCAN]: ['0', ['seq:7:inbox']], 'getrange seq:7:inbox 0 127': value, 'type seq:7:inbox': type };
+      expect(await imported({ hasKeys }), String(value)).to.match(/^INVALID_ARGUMENT redis key 'seq:7:inbox' .* --except '7:inbox'/);
+      expect(await imported({ hasKeys, except: ['*:inbox'] })).to.equal(', not seq:7:inbox');
+    }
+  });
+
+  it('does not skip counters whose prefix was not given', async () => {
+    script = { ...STANDALONE, 'scan 0 MATCH * COUNT 2000': ['0', ['7', 'hits', 'seq:8']], 'get 7': '5', 'get seq:8': '6' };
+    expect(await imported({ prefix: '' })).to.include("redis key 'seq:8' holds the number '6'");
+  });
+
+  it('sends the host name to a TLS server, but never an address', async () => {
+    for (const host of ['localhost', '127.0.0.1']) {
+      const greetings: Buffer[] = [];
+      const listener = createServer((socket) => socket.once('data', (bytes) => (greetings.push(bytes), socket.destroy())));
+      await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve));
+      await imported({ host, port: (listener.address() as AddressInfo).port, tls: {} });
+      listener.close();
+      expect(
+        greetings.map((bytes) => bytes.includes(host)),
+        host,
+      ).to.deep.equal([host === 'localhost']);
+    }
+  });
+
+  it('works with Redis 6.0, whose HELLO needs an argument and, in early releases, a permission', async () => {
+    const redis60 = { HELLO: new Error("ERR wrong number of arguments for 'hello' command"), [SCAN]: ['0', ['seq:1']], 'get seq:1': '5' };
+    script = { ...redis60, ...STANDALONE };
+    expect(await imported()).to.equal('1:5');
+    script = { ...redis60, 'HELLO 2': new Error('NOPERM'), info: 'redis_mode:standalone\r\nrole:master\r\n' };
+    expect(await imported()).to.equal('1:5');
   });
 
   it('asks a Redis that knows no HELLO for its INFO', async () => {
@@ -111,7 +161,7 @@ describe('an import from Redis', () => {
     const { port } = server.address() as AddressInfo;
     const nodes = (slots: string) => `a1 :${port}@1 myself,master - 0 0 1 connected ${slots}\nb2 h:2@1 slave a1 0 0 1 connected\n`;
     const cluster = {
-      HELLO: ['mode', 'cluster', 'role', 'master'],
+      'HELLO 2': ['mode', 'cluster', 'role', 'master'],
       // A node that never met another does not know its own address.
       'cluster SLOTS': [],
       [SCAN]: ['0', ['seq:7']],
@@ -138,7 +188,11 @@ describe('an import from Redis', () => {
   });
 
   it('is refused where nobody listens', async () => {
-    expect(await imported({ port: 1 })).to.equal('UNAVAILABLE redis at 127.0.0.1:1: connect ECONNREFUSED 127.0.0.1:1');
+    const closed = createServer();
+    await new Promise<void>((resolve) => closed.listen(0, '127.0.0.1', resolve));
+    const { port } = closed.address() as AddressInfo;
+    await new Promise((resolve) => closed.close(resolve));
+    expect(await imported({ port })).to.equal(`UNAVAILABLE redis at 127.0.0.1:${port}: connect ECONNREFUSED 127.0.0.1:${port}`);
   });
 
   /** What came: `uid:number`, and the keys that were passed over; or the refusal. */

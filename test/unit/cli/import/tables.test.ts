@@ -1,3 +1,4 @@
+import { execSync } from 'node:child_process';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Pair } from '../../../../src/cli/import/counters.js';
@@ -35,7 +36,39 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['how many there are, and not how far they go', 'uid,count(*)\n42,17\n', { refused: WHICH }],
   ['a uid and the id of its row', 'id,uid\n1,42\n', { refused: WHICH }],
   ['one column', 'uid\n42\n', { refused: WHICH }],
-  ['a title', 'Counters of May,\n,\nuid,seq\n42,5000\n', { refused: `list:1: ${WHICH}` }],
+  ['a title', 'Counters of May,\n,\nuid,seq\n42,5000\n', '42:5000'],
+  ['a title with another separator and a lone quote', 'Counters, 19" rack\nExported;2026-05-01\n\nuid;seq\n42;5000\n43;7000\n', TWO],
+  ['a bad row below a title', 'sep=;\nCounters\nuid;seq\n42;x\n', { refused: 'list:4: a number handed out' }],
+  ['a counter above the header', '42,5000\nuid,seq\n43,7000\n', { refused: 'list:2: a uid must be' }],
+  ['an error message above the header', 'ERROR:  no such table\nuid,seq\n43,7000\n', { refused: `list:1: ${WHICH}` }],
+  ['a row of totals', 'uid,seq\n42,5000\nTotal,5000\n', { refused: "list:3: 'Total' is not a uid: remove the row of totals" }],
+
+  ['a row id, a known name and text', 'id,user_id,name,last_seq\n17,42,Ada,5000\n18,43,Bo,7000\n', TWO],
+  ['an id and text', 'id,title,seq\n42,General,5000\n43,Random,7000\n', TWO],
+  ['other ids beside uid and seq', 'device_id,uid,seq,value\n9,42,5000,1\n9,43,7000,1\n', TWO],
+  [
+    'an id and an unknown column of numbers',
+    'id,kunde,seq\n1,42,5000\n',
+    { refused: "list:1: two columns may be the uid: give --columns=uid,-,seq for 'id', or --columns=-,uid,seq for 'kunde'" },
+  ],
+  ['an id and its owner', 'id,owner_id,seq\n42,7,5000\n', { refused: 'two columns may be the uid' }],
+  ['a known and an unknown id', 'order_id,user_id,seq\n42,7,5000\n', { refused: 'two columns may be the uid' }],
+  ['seq and a maximum', 'uid,seq,max_seq\n42,17,5000\n', { refused: 'two columns may be the number' }],
+  ['a value and its limit', 'uid,value,max_value\n42,5000,999999\n', { refused: 'two columns may be the number' }],
+  ['a value and an unknown column of numbers', 'uid,value,reserved\n42,17,5000\n', { refused: 'two columns may be the number' }],
+  ['a version and an unknown column', 'uid,version,shard\n42,5000,3\n', { refused: WHICH }],
+  ['a count under another name', 'uid,message_count\n42,17\n', { refused: WHICH }],
+
+  ['as many rows as expected', 'uid,seq,expected_rows\n42,5000,2\n43,7000,2\n', TWO],
+  ['two complete results', 'uid,seq,expected_rows\n42,5000,1\nuid,seq,expected_rows\n43,7000,1\n', TWO],
+  ['fewer rows than expected', 'uid,seq,expected_rows\n42,5000,2\n', { refused: "list:2: the result ends after 1 rows, but expected_rows is '2'" }],
+  [
+    'a short result before a complete one',
+    'uid,seq,expected_rows\n42,5000,2\nuid,seq,expected_rows\n43,7000,1\n',
+    { refused: 'list:2: the result ends' },
+  ],
+  ['a last row that is cut inside its number', 'uid,seq,expected_rows\n42,5000,2\n43,70', { refused: 'list:3: the result ends' }],
+  ['a name that would end the suggested SQL string', "name,seq\nx' OR 'a,5\n", { refused: "SELECT CASE name WHEN 'NAME' THEN 1" }],
 
   [
     "Leaf's table",
@@ -113,6 +146,8 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['no number', '42,5000\n43\n', { refused: "list:2: a number handed out must be a whole number in [0, 2^63), got ''" }],
   ['a row without end', `42,${'1'.repeat(2_000_000)}`, { refused: 'a row has more than 1048576 characters' }],
 
+  ['a row of separators without end', `uid,seq\n${','.repeat(2_000_000)}`, { refused: 'list:2: a row has more than 1048576 characters' }],
+
   [
     'a workbook',
     Buffer.from('PK\u0003\u0004\u0014\0\0\0\b\0[Content_Types].xml\u001b[31m', 'latin1'),
@@ -167,6 +202,20 @@ describe('pairs that a command prints', () => {
       ['echo 7,70,2; exit 3', 'exit code 3'],
     ] as const)
       expect(await drain(printed(command))).to.contain(`INVALID_ARGUMENT the command ended with ${how}, so counters may be missing`);
+  });
+
+  it('are rejected if a step, a part of a pipeline or an SQL statement fails', async () => {
+    for (const command of ['(echo 7,70; exit 3) | cat', '(exit 3); echo 7,70', 'for n in 3 0; do (echo 7,70; exit $n); done'])
+      expect(await drain(printed(command)), command).to.contain('the command ended with exit code 3');
+    for (const error of ['ERROR:  no table', 'psql:a.sql:2: ERROR:  no table', 'ERROR 1146 (42S02) at line 1: no table'])
+      expect(await drain(printed(`echo 7,70; echo '${error}' >&2`)), error).to.contain(`the command reported '${error}'`);
+  });
+
+  it('are the same as /bin/sh prints', async () => {
+    const command = String.raw`echo '7\t70'; echo {8,80} | tr -d {}`;
+    const chunks: Uint8Array[] = [];
+    for await (const chunk of readCommandOutput(command)) chunks.push(chunk);
+    expect(Buffer.concat(chunks).toString()).to.equal(execSync(command).toString());
   });
 
   it('are not waited for when one of them is no pair', async () => {

@@ -1,0 +1,80 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { expect } from 'chai';
+import { MemorySeqServer } from '../../src/client/testing.js';
+import { projectRoot } from '../project-root.js';
+
+const CHILD = join(projectRoot, 'dist', 'test', 'cli', 'wrong-files-child.js');
+const LOG_LINE = '{"level":30,"time":1,"msg":"served a request \u001b[2J\u009b2J"}\n';
+
+/** Files that no command wants. Some are just below a limit, where a parser needs the most memory. */
+const FILES: Readonly<Record<string, (path: string) => void>> = {
+  'a log of 1 MB': (path) => writeFileSync(path, LOG_LINE.repeat(18_000)),
+  'a log of 30 KB': (path) => writeFileSync(path, LOG_LINE.repeat(550)),
+  'one line of 300 MB': (path) => (writeFileSync(path, 'x'), truncateSync(path, 300_000_000)),
+  'half a million short lines': (path) => writeFileSync(path, 'y\n'.repeat(500_000)),
+  'half a million comments': (path) => writeFileSync(path, `${'#\n'.repeat(500_000)}]\n`),
+  'a line of commas': (path) => writeFileSync(path, `a${','.repeat(1_000_000)}\n`),
+  'a short line of brackets': (path) => writeFileSync(path, `${']'.repeat(32_000)}\n`),
+  'settings with control characters': (path) => writeFileSync(path, 'role: alloc\n"\\e[2J\\x9b\\r": 1\n'),
+};
+
+/** A command for each way in which files are read. */
+const COMMANDS = [
+  'start --config wrong',
+  'config check wrong',
+  'config show wrong',
+  'store recover --force-new-cluster --config wrong --dry-run',
+  'snapshot status wrong',
+  'cert inspect wrong',
+  'cert create-client --name app --role client --ca-cert wrong --ca-key wrong --out out',
+  'seq next 1 --ca wrong',
+  'seq next 1 --ca ca/ca.crt --token-file wrong',
+  'verify --history wrong',
+  'import --from csv --file wrong --dry-run',
+  'import --from csv --keys --file wrong --dry-run',
+  'import --from redis --redis SERVER --redis-ca wrong --redis-cert wrong --dry-run',
+  'dev --data data',
+];
+
+describe('the wrong file, with a heap of 128 MB', function () {
+  this.timeout(120_000);
+  let server: MemorySeqServer;
+  let folder: string;
+
+  before(async () => {
+    server = await MemorySeqServer.start();
+    folder = mkdtempSync(join(tmpdir(), 'seqsvr-wrong-'));
+    for (const name of ['data', 'seqsvr']) mkdirSync(join(folder, name));
+    symlinkSync(join(folder, 'wrong'), join(folder, 'data', 'cluster.json'));
+    symlinkSync(join(folder, 'wrong'), join(folder, 'seqsvr', 'config.yaml'));
+    await run(['cert create-ca --out ca'], join(folder, 'none'));
+  });
+
+  after(async () => {
+    await server.close();
+    rmSync(folder, { recursive: true });
+  });
+
+  for (const [name, write] of Object.entries(FILES)) {
+    it(`is rejected by every command, without a control character: ${name}`, async () => {
+      write(join(folder, 'wrong'));
+      const lines = COMMANDS.map((line) => line.replace('SERVER', server.address));
+      const [files, contexts] = [await run(lines, join(folder, 'none')), await run(['seq next 1'], folder)];
+      const expected = [...lines, 'seq next 1'].map((line) => `2 ${line}\n`).join('');
+      expect(files.stdout + contexts.stdout, (files.stderr + contexts.stderr).slice(0, 4_000)).to.equal(expected);
+      expect(/(?!\n)\p{Cc}/u.exec(files.stderr + contexts.stderr)?.[0]).to.equal(undefined);
+    });
+  }
+
+  async function run(lines: readonly string[], configHome: string) {
+    const env = { XDG_CONFIG_HOME: configHome, SEQSVR_ENDPOINTS: server.address };
+    const child = spawn(process.execPath, ['--max-old-space-size=128', CHILD, ...lines], { cwd: folder, env });
+    const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
+    return { stdout, stderr };
+  }
+});
