@@ -4,6 +4,10 @@ import { runProgram } from '../../src/cli/program.js';
 /** Runs each argument as a command line, and prints its exit code. One process serves many, which saves their starts. */
 for (const line of process.argv.slice(2)) {
   const terminal = { isInteractive: false, isWatched: false, ask: () => Promise.resolve('') };
-  const code = await runProgram(line.split(' '), { name: 'seqctl', output: { ...processOutput, out: processOutput.talk }, terminal });
+  const code = await runProgram(line.split(' '), {
+    name: 'seqctl',
+    output: { ...processOutput, out: (text: string) => processOutput.talk(text) },
+    terminal,
+  });
   console.log(`${code} ${line}`);
 }
