@@ -1,6 +1,4 @@
 import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import * as currentClient from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
@@ -12,9 +10,9 @@ import { freePorts } from '../jepsen/ports.js';
 import { pause } from '../jepsen/until.js';
 import { Workload } from '../jepsen/workload.js';
 import { projectRoot } from '../project-root.js';
-import { CHANGES, differences, READS, type Step } from './commands.js';
+import { CHANGES, CHANGES_SINCE_KEYS, differences, READS, READS_SINCE_KEYS, type Step } from './commands.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { clientOf, describeEachRelease, hasKeys, type Release, type Released, releasedOrSkip } from './released.js';
 import { Seqctl } from './seqctl.js';
 
 const SECTIONS = 12;
@@ -34,7 +32,7 @@ interface Side {
 
 for (const isReleased of [false, true]) {
   const [nodes, tools] = isReleased ? ['the released program', 'this one'] : ['this program', 'the released one'];
-  describe(`nodes of ${nodes} with clients and tools of ${tools}`, function () {
+  describeEachRelease(`nodes of ${nodes} with clients and tools of ${tools}`, function (release) {
     this.timeout(120_000);
     let side: Side;
     let shapes: Readonly<Record<string, Shape>>;
@@ -43,9 +41,9 @@ for (const isReleased of [false, true]) {
     let hasFailed = false;
 
     before(async function () {
-      const released = await releasedOrSkip(this);
-      side = await sideOf(released, isReleased);
-      ({ shapes } = await Seqctl.of(released.root));
+      const released = await releasedOrSkip(this, release);
+      side = await sideOf(released, release, isReleased);
+      ({ shapes } = await Seqctl.of(released.root, release));
       cluster = await TestCluster.prepare({ program: side.program, allocs: 2, storeConfig: { geometry: GEOMETRY } });
       const [port] = await freePorts(1);
       admin = `127.0.0.1:${port}`;
@@ -64,7 +62,7 @@ for (const isReleased of [false, true]) {
       await cluster?.dispose({ keep: hasFailed });
     });
 
-    it('gives numbers once and in order, while sections move', async function () {
+    it('returns unique, ordered numbers while sections move', async function () {
       const history = new History();
       const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));
       const connect = (endpoints: readonly string[]) => side.client.SeqClient.connect({ endpoints });
@@ -82,7 +80,7 @@ for (const isReleased of [false, true]) {
       expect(violations.length, showViolations(violations)).to.equal(0);
     });
 
-    it('tells a client what is wrong by the same codes', async () => {
+    it('reports errors to a client with the same codes', async () => {
       const client = await side.client.SeqClient.connect({ endpoints: cluster.endpoints });
       const codeOf = (call: Promise<unknown>): Promise<unknown> => call.then(String, (error: { readonly code: unknown }) => error.code);
       try {
@@ -94,20 +92,22 @@ for (const isReleased of [false, true]) {
       }
     });
 
-    it('answers every command that reads as it answers its own seqctl', async function () {
+    it('answers every read-only command alike for both versions of seqctl', async function () {
       const problems: string[] = [];
-      for (const step of READS) {
+      const steps = hasKeys(release) ? [...READS, ...READS_SINCE_KEYS] : READS;
+      for (const step of steps) {
         const [own, foreign] = [await run(side.own, step), await run(side.foreign, step)];
         problems.push(...differences(step, { own, foreign, shapes }));
       }
-      figure(this, `${READS.length} commands, ${problems.length} differences`);
+      figure(this, `${steps.length} commands, ${problems.length} differences`);
       expect(problems).to.deep.equal([]);
     });
 
-    it('does what every command that changes something asks for', async function () {
+    it('carries out every command that changes the cluster', async function () {
       const problems: string[] = [];
-      for (const step of CHANGES) problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));
-      figure(this, `${CHANGES.length} commands, ${problems.length} differences`);
+      const steps = hasKeys(release) ? [...CHANGES, ...CHANGES_SINCE_KEYS] : CHANGES;
+      for (const step of steps) problems.push(...differences(step, { foreign: await run(side.foreign, step), shapes }));
+      figure(this, `${steps.length} commands, ${problems.length} differences`);
       expect(problems).to.deep.equal([]);
       // Whoever saves it, the file has the whole state, which the program of the nodes can read.
       expect((await side.own.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
@@ -120,13 +120,8 @@ for (const isReleased of [false, true]) {
   });
 }
 
-async function sideOf(released: Released, isReleased: boolean): Promise<Side> {
-  const [old, current] = [await Seqctl.of(released.root), await Seqctl.of(projectRoot)];
+async function sideOf(released: Released, release: Release, isReleased: boolean): Promise<Side> {
+  const [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
   if (isReleased) return { program: released.main, client: currentClient, foreign: current, own: old };
   return { program: PROGRAM, client: await clientOf(released), foreign: old, own: current };
-}
-
-async function clientOf({ root }: Released): Promise<ClientModule> {
-  const module: ClientModule = await import(pathToFileURL(join(root, 'dist', 'src', 'client', 'client.js')).href);
-  return module;
 }

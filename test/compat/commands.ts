@@ -84,6 +84,21 @@ export const CHANGES: readonly Step[] = [
   { line: 'debug bundle --out FOLDER/debug.tar.gz', kind: 'DebugBundle' },
 ];
 
+/** What 0.2.0 added to READS. */
+export const READS_SINCE_KEYS: readonly Step[] = [
+  { line: 'seq current --key inbox/ada', kind: 'CurrentSequence' },
+  { line: 'keys show', kind: 'KeySlots' },
+];
+
+/** What 0.2.0 added to CHANGES. */
+export const CHANGES_SINCE_KEYS: readonly Step[] = [
+  { line: 'seq next --key inbox/ada -n 5', kind: 'Sequence' },
+  { line: 'keys enable --yes', kind: 'KeySlots' },
+  { line: 'lease set --write-timeout 20s --yes', kind: 'Lease' },
+  { line: 'cluster level hold --reason test', kind: 'ClusterLevel' },
+  { line: 'cluster level release', kind: 'ClusterLevel' },
+];
+
 /** Fields that say something else a moment later: of these only the type is compared. */
 const OF_THE_MOMENT = new Set(['tookMs', 'uptimeMs', 'leaseLeftMs', 'heardMsAgo', 'waitLeftMs', 'callsPerSecond']);
 /** What these say is about this very moment, or also about the one who asks, such as its version. */

@@ -1,6 +1,7 @@
 import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
+import { SeqClient } from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { History } from '../jepsen/history.js';
@@ -9,7 +10,7 @@ import { failedOf, Steady } from '../jepsen/steady.js';
 import { until } from '../jepsen/until.js';
 import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
 import { Seqctl } from './seqctl.js';
 import { operate } from './usage.js';
 import { type Decision, decisionsOf, viewOf, type ClusterView } from './view.js';
@@ -21,6 +22,7 @@ const GEOMETRY = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPe
 const KEEP_LOG_ENTRIES = 20;
 const RAISE_BY = 20;
 const CLIENTS = 2;
+const KEYS = ['inbox/ada', 'caf\u00e9', '0'];
 const ALL_CALLED_LIMIT_MS = 20_000;
 const COMPACTED_LIMIT_MS = 30_000;
 const REMOVED_LIMIT_MS = 30_000;
@@ -29,7 +31,7 @@ const REMOVED_LIMIT_MS = 30_000;
  * One story on real processes: a cluster of the released program is used, this program opens its data and goes on, the released one takes
  * them back, and so on. One history of all calls from start to end shows whatever is handed out twice or out of order.
  */
-describe('data of the released program', function () {
+describeEachRelease('data of the released program', function (release) {
   this.timeout(120_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS * 2 }, (_, at) => BigInt((at % SECTIONS) * UIDS_PER_SECTION + Math.floor(at / SECTIONS) * 70));
@@ -41,13 +43,15 @@ describe('data of the released program', function () {
   let cluster: TestCluster;
   let load: Steady | undefined;
   let last = new Map<bigint, bigint>();
+  /** The last number of each key. Empty for a release without keys. */
+  let lastOfKeys = (hasKeys(release) ? KEYS : []).map(() => 0n);
   let view: ClusterView;
   let decisions: readonly Decision[];
   let hasFailed = false;
 
   before(async function () {
-    released = await releasedOrSkip(this);
-    old = await Seqctl.of(released.root);
+    released = await releasedOrSkip(this, release);
+    old = await Seqctl.of(released.root, release);
     current = await Seqctl.of(projectRoot);
     cluster = await TestCluster.start({
       program: released.main,
@@ -69,6 +73,7 @@ describe('data of the released program', function () {
 
   it('is made by a cluster that is used: members change, sections move, whatever can be set is set', async function () {
     load = await startLoad(cluster);
+    await countKeys(cluster, 'by one');
     await operate({ cluster, seqctl: old, geometry: GEOMETRY });
     const leader = await cluster.leader();
     const gone = cluster.storeNames.find((name) => name !== leader)!;
@@ -85,14 +90,14 @@ describe('data of the released program', function () {
     figure(this, `${decisions.length} decisions; the logs begin at entry ${starts.join(', ')}`);
   });
 
-  it('opens whole after a clean stop, and every counter goes on where it was', async function () {
+  it('opens all data after a clean stop, and no counter jumps', async function () {
     await stopCleanly();
     await startAs(PROGRAM);
     figure(this, await goOnByOne());
     await expectTheSame(current);
   });
 
-  it('goes back to the released program after this one has run on it, and every counter goes on where it was', async function () {
+  it('rolls back to the released version, and no counter jumps', async function () {
     await operate({ cluster, seqctl: current, geometry: GEOMETRY });
     await current.ok(`snapshot save ${cluster.path('new.snap')}`, cluster.storeEndpoints);
     expect((await old.ok(`snapshot verify ${cluster.path('new.snap')}`))['verdict']).to.equal('OK');
@@ -103,19 +108,20 @@ describe('data of the released program', function () {
     await expectTheSame(old);
   });
 
-  it('opens whole after kill -9 of everything under load', async function () {
+  it('opens all data after kill -9 of every node under load', async function () {
     await remember(old);
     const fromNs = history.nowNs();
     await cluster.killAll();
     await startAs(PROGRAM);
     const restartedNs = history.nowNs();
     await untilAllCalled(restartedNs);
+    await countKeys(cluster, 'above');
     const failed = failedOf(load!.within(fromNs, history.nowNs()));
     figure(this, `${Math.round((restartedNs - fromNs) / 1e6)} ms without the cluster, ${failed.length} calls failed`);
     await expectTheSame(current);
   });
 
-  it('is restored from a snapshot of the released program into a new cluster, above every number', async function () {
+  it('restores a released snapshot into a new cluster, above every number', async function () {
     await load!.stop();
     await cluster.killAll();
     const restored = await TestCluster.prepare({ storeConfig: { geometry: GEOMETRY } });
@@ -126,6 +132,7 @@ describe('data of the released program', function () {
     for (const name of restored.storeNames) renameSync(join(folder, name), restored.dataDirOf(name));
     await restored.startAll();
     load = await startLoad(restored);
+    await countKeys(restored, 'above');
     const { policy, pinned } = await viewOf(current, restored.storeEndpoints);
     expect([policy, pinned.map(({ section }) => section)]).to.deep.equal([view.policy, view.pinned.map(({ section }) => section)]);
     figure(this, `raised by ${String(bump)}`);
@@ -137,6 +144,14 @@ describe('data of the released program', function () {
     figure(this, `${answeredCount} calls checked, ${violations.length} violations`);
     expect(violations.length, showViolations(violations)).to.equal(0);
   });
+
+  async function countKeys(on: TestCluster, growth: 'by one' | 'above'): Promise<void> {
+    await using client = await SeqClient.connect({ endpoints: on.endpoints, timeoutMs: ALL_CALLED_LIMIT_MS });
+    const numbers = await Promise.all(lastOfKeys.map((_, at) => client.key(KEYS[at]!).next()));
+    const wrong = numbers.filter((seq, at) => (growth === 'by one' ? seq !== lastOfKeys[at]! + 1n : seq <= lastOfKeys[at]!));
+    expect(wrong, `keys that stood at ${lastOfKeys.join(', ')}`).to.deep.equal([]);
+    lastOfKeys = numbers;
+  }
 
   /** Resolves once every uid was called. */
   async function startLoad(on: TestCluster): Promise<Steady> {
@@ -170,6 +185,7 @@ describe('data of the released program', function () {
     const { samples } = await startLoad(cluster);
     const jumped = uids.filter((uid) => samples.find((sample) => sample.uid === uid && sample.seq !== undefined)?.seq !== last.get(uid)! + 1n);
     expect(jumped, 'uids whose counters jumped').to.deep.equal([]);
+    await countKeys(cluster, 'by one');
     return `${jumped.length} of ${uids.length} counters jumped`;
   }
 

@@ -9,39 +9,42 @@ import { PROGRAM } from '../jepsen/node-process.js';
 import { until } from '../jepsen/until.js';
 import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
 import { Seqctl } from './seqctl.js';
 
 const UIDS = [0n, 42n, 4_294_967_295n];
 const CALLS = 20;
 
-describe('the data folder of the dev cluster', function () {
+describeEachRelease('the data folder of the dev cluster', function (release) {
   this.timeout(120_000);
   let released: Released;
   let parent: string;
 
   before(async function () {
-    released = await releasedOrSkip(this);
+    released = await releasedOrSkip(this, release);
     parent = mkdtempSync(join(tmpdir(), 'seqsvr-compat-dev-'));
   });
 
   after(() => rmSync(parent, { recursive: true, force: true, maxRetries: 5 }));
 
-  it('goes from the released program to this one and back, and every counter goes on where it was', async function () {
+  it('upgrades and rolls back, and no counter jumps', async function () {
     const numbers: (readonly bigint[])[] = [];
     for (const program of [released.main, PROGRAM, released.main]) {
       const cluster = await openDevCluster(join(parent, 'data'), { program, flags: ['--stores', '1', '--allocs', '2'] });
       try {
         await using client = await SeqClient.connect({ endpoints: [cluster.address], timeoutMs: 20_000 });
-        for (let call = 0; call < CALLS; call += 1) numbers.push(await Promise.all(UIDS.map((uid) => client.next(uid))));
+        const counters = [...UIDS.map((uid) => client.uid(uid)), ...(hasKeys(release) ? [client.key('invoice-2026')] : [])];
+        for (let call = 0; call < CALLS; call += 1) numbers.push(await Promise.all(counters.map((counter) => counter.next())));
       } finally {
         await cluster.stop();
       }
     }
     const first = numbers[0]!;
     expect(numbers).to.deep.equal(numbers.map((_, call) => first.map((seq) => seq + BigInt(call))));
-    figure(this, `${UIDS.length} counters over ${numbers.length / CALLS} starts, 0 jumps`);
+    figure(this, `${first.length} counters over ${numbers.length / CALLS} starts, 0 jumps`);
   });
+
+  if (hasKeys(release)) return;
 
   it('gets keys by itself once its level has risen', async () => {
     const folder = join(parent, 'keys');

@@ -1,5 +1,3 @@
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
@@ -10,9 +8,9 @@ import { PROGRAM } from '../jepsen/node-process.js';
 import { pause, until } from '../jepsen/until.js';
 import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
-import { releasedOrSkip } from './released.js';
+import { clientOf, describeEachRelease, hasKeys, type Release, releasedOrSkip } from './released.js';
 import { Seqctl } from './seqctl.js';
-import { type ClientModule, jumpsOf, UpgradeLoad } from './upgrade-load.js';
+import { jumpsOf, UpgradeLoad } from './upgrade-load.js';
 
 const GEOMETRY = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const UIDS = Array.from({ length: 12 }, (_, section) => BigInt(section * 100));
@@ -21,8 +19,10 @@ const KEYS = [...UIDS.map(String), 'inbox/ada', 'caf\u00e9', 'cafe\u0301', 'k'.r
 const ROUND_PAUSE_MS = 20;
 const HEALTHY_LIMIT_MS = 60_000;
 
+describeEachRelease('keys and readers beside a release without them', defineSuite, (release) => !hasKeys(release));
+
 /** One cluster is upgraded while a released client counts uids on it without a break. */
-describe('keys and readers beside the released program', function () {
+function defineSuite(this: Mocha.Suite, release: Release): void {
   this.timeout(300_000);
   this.bail(true);
   const history = new History();
@@ -35,10 +35,10 @@ describe('keys and readers beside the released program', function () {
   const refusal = (line: string) => current.ok(line, cluster.storeEndpoints).then(() => 'it succeeded', messageOf);
 
   before(async function () {
-    const released = await releasedOrSkip(this);
-    [old, current] = [await Seqctl.of(released.root), await Seqctl.of(projectRoot)];
+    const released = await releasedOrSkip(this, release);
+    [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
     cluster = await TestCluster.start({ program: released.main, allocs: 2, storeConfig: { geometry: GEOMETRY } });
-    const module = (await import(pathToFileURL(join(released.root, 'dist', 'src', 'client', 'client.js')).href)) as ClientModule;
+    const module = await clientOf(released);
     load = await UpgradeLoad.start({ modules: { released: module }, endpoints: cluster.endpoints, uids: UIDS, history });
     client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
   });
@@ -66,7 +66,7 @@ describe('keys and readers beside the released program', function () {
     expect(stored).to.deep.equal([2n, 1n]);
   });
 
-  it('enables keys only after the upgrade and the raise, and names who is behind', async () => {
+  it('enables keys only after the upgrade and the level raise, and names outdated nodes', async () => {
     expect(await client.key('0').next().catch(messageOf)).to.include('seqctl keys enable');
     for (const line of ['keys enable --yes', 'lease set --write-timeout 20s --yes'])
       expect(await refusal(line)).to.match(/ended with 2.*store-1.*store-2.*store-3/s);
@@ -79,7 +79,7 @@ describe('keys and readers beside the released program', function () {
     await countKeys();
   });
 
-  it('shows the released seqctl uids alone, and lets it move and rebalance', async () => {
+  it('shows the released seqctl only uids, and lets it move and rebalance', async () => {
     // The AllocSvr that restarted last may not have its share yet.
     await current.ok('section rebalance --yes', cluster.storeEndpoints);
     await current.ok('section move 12..267 --to alloc-1 --yes', cluster.storeEndpoints);
@@ -105,7 +105,7 @@ describe('keys and readers beside the released program', function () {
     figure(this, `${KEYS.length} keys counted to ${roundCount}, 0 jumps`);
   });
 
-  it('gave the released client every number once and in order, without a failure or a jump', async function () {
+  it('gave the released client unique, ordered numbers, without a failure or a jump', async function () {
     await load.stop();
     const { violations, answeredCount } = checkHistory(history.operations);
     figure(this, `${violations.length} violations in ${answeredCount.toLocaleString('en')} answers`);
@@ -132,4 +132,4 @@ describe('keys and readers beside the released program', function () {
     roundCount += 1n;
     expect(await Promise.all(KEYS.map((key) => client.key(key).next()))).to.deep.equal(KEYS.map(() => roundCount));
   }
-});
+}

@@ -3,18 +3,24 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
 import { projectRoot } from '../project-root.js';
-import { releasedProgram } from './released.js';
+import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from './released.js';
 
-const USAGE = `npm run compat -- [--only TEXT] [--sections N]
+const USAGE = `npm run compat -- [--release VERSION] [--only TEXT] [--sections N]
 
-Runs this program beside the released one: its data, clients, commands and nodes. Ends with a table of the cases.
+Runs this program beside each release: its data, clients, commands and nodes. Ends with a table of the cases.
+  --release   ${RELEASES.map(({ version }) => version).join(' or ')}. Default: all
   --only      the cases whose names have this text in them. Default: all
   --sections  how many the cluster has that is upgraded, at least 3. Default: 300; the default geometry has 42950
   --help      this`;
 
 /** The command itself. Returns its exit code. */
 async function main(args: readonly string[]): Promise<number> {
-  const options = { only: { type: 'string' }, sections: { type: 'string' }, help: { type: 'boolean', default: false } } as const;
+  const options = {
+    release: { type: 'string' },
+    only: { type: 'string' },
+    sections: { type: 'string' },
+    help: { type: 'boolean', default: false },
+  } as const;
   const { values } = parseArgs({ args: [...args], options });
   if (values.help) {
     console.log(USAGE);
@@ -22,13 +28,15 @@ async function main(args: readonly string[]): Promise<number> {
   }
   if (values.sections !== undefined && !(Number.isSafeInteger(Number(values.sections)) && Number(values.sections) >= 3))
     throw new Error(`--sections must be a whole number from 3 on, got ${values.sections}`);
-  // Before the cases: the first of them would otherwise be the one that takes a minute more.
-  const released = await releasedProgram();
-  if (released === undefined) {
-    console.log('skipped: this clone has no history of the released program to build it from');
+  const releases = RELEASES.filter(({ version }) => values.release === undefined || values.release === version);
+  if (releases.length === 0) throw new Error(`--release must name a release, got ${values.release}`);
+  // Build now, so that the time of the first case does not include it.
+  for (const release of releases) {
+    if ((await releasedProgram(sourceOf(release))) !== undefined) continue;
+    console.log(`skipped: this clone lacks the history to build ${release.version}`);
     return 0;
   }
-  const env = values.sections === undefined ? process.env : { ...process.env, SEQSVR_COMPAT_SECTIONS: values.sections };
+  const env = { ...process.env, SEQSVR_COMPAT_SECTIONS: values.sections, [RELEASE_VARIABLE]: values.release };
   return runMocha(values.only === undefined ? [] : ['--fgrep', values.only, '--fail-zero'], env);
 }
 

@@ -12,7 +12,7 @@ import { failedOf, jumpedOf, Steady } from '../jepsen/steady.js';
 import { until } from '../jepsen/until.js';
 import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { describeEachRelease, type Released, releasedOrSkip } from './released.js';
 import { Seqctl } from './seqctl.js';
 import { operate } from './usage.js';
 
@@ -45,7 +45,7 @@ const KINDS = [
 ];
 
 /** StoreSvrs of both versions in one group, each leading for a while: whatever one writes, the others must apply as it does. */
-describe('a group of stores of both versions', function () {
+describeEachRelease('a group of stores of both versions', function (release) {
   this.timeout(120_000);
   this.bail(true);
   const uids = Array.from({ length: SECTIONS }, (_, at) => BigInt(at * UIDS_PER_SECTION));
@@ -58,8 +58,8 @@ describe('a group of stores of both versions', function () {
   let hasFailed = false;
 
   before(async function () {
-    released = await releasedOrSkip(this);
-    old = await Seqctl.of(released.root);
+    released = await releasedOrSkip(this, release);
+    old = await Seqctl.of(released.root, release);
     current = await Seqctl.of(projectRoot);
     cluster = await TestCluster.prepare({ allocs: 2, storeConfig: { geometry: GEOMETRY, raiseBy: RAISE_BY } });
     for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, released.main);
@@ -78,7 +78,7 @@ describe('a group of stores of both versions', function () {
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it('agrees with one released store among three, whoever leads', async function () {
+  it('replicates with one released store among three, whichever leads', async function () {
     await leadBy('store-2');
     await operate({ cluster, seqctl: old, geometry: GEOMETRY });
     await raise(RAISES);
@@ -87,7 +87,7 @@ describe('a group of stores of both versions', function () {
     figure(this, await agreed());
   });
 
-  it('agrees with two released stores among three, whoever leads', async function () {
+  it('replicates with two released stores among three, whichever leads', async function () {
     expect(await cluster.stop('store-2')).to.equal(0);
     cluster.useProgram('store-2', released.main);
     await cluster.start('store-2');
@@ -99,7 +99,7 @@ describe('a group of stores of both versions', function () {
     figure(this, await agreed());
   });
 
-  it('takes in a member of either version and lets it go', async function () {
+  it('adds and removes a member of either version', async function () {
     for (const [name, program] of [
       ['store-4', released.main],
       ['store-5', PROGRAM],
@@ -114,7 +114,7 @@ describe('a group of stores of both versions', function () {
     figure(this, await agreed());
   });
 
-  it('had every kind of entry in its log, and no call failed or jumped', async function () {
+  it('replicated every entry type, and no call failed or jumped', async function () {
     await load!.stop();
     const { samples } = load!;
     await cluster.stopAll();

@@ -1,12 +1,44 @@
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
+import type * as Client from '../../src/client/client.js';
+import { KEYS_LEVEL } from '../../src/model/cluster-level.js';
 import { isAlive } from '../jepsen/is-alive.js';
 import { projectRoot } from '../project-root.js';
 
-/** The first commit that counts as released: what was made for it, and stored with it, keeps working. */
-export const RELEASED_COMMIT = '81356cf852ded814018c8caf56ed5aebbbc98aff';
+/** A released version. Programs, scripts, configs and data made for it keep working. */
+export interface Release {
+  readonly version: string;
+  readonly commit: string;
+  /** The highest cluster level that it supports. */
+  readonly level: number;
+  /** The modules below `dist` that export what `surface/version.ts` needs. */
+  readonly modules: readonly string[];
+  /** The folder of its command transcript, below `test`. */
+  readonly transcript: string;
+}
+
+export const RELEASES: readonly Release[] = [
+  {
+    version: '0.1.0',
+    commit: '81356cf852ded814018c8caf56ed5aebbbc98aff',
+    level: 0,
+    modules: ['command-tree', 'json-shapes', 'config', 'config-keys', 'program'].map((name) => `src/cli/${name}`),
+    transcript: 'transcript',
+  },
+  {
+    version: '0.2.0',
+    commit: 'abcb392273ddb543e70c1fd9251ef66ccd48c584',
+    level: 2,
+    modules: ['src/cli/command-tree', 'test/cli/json-shapes', 'src/config/config', 'src/config/schema', 'src/config/keys', 'src/cli/program'],
+    transcript: 'cli',
+  },
+];
+
+/** `npm run compat -- --release VERSION` passes its choice to the suites in this variable. */
+export const RELEASE_VARIABLE = 'SEQSVR_COMPAT_RELEASE';
 
 /** Install and compile, on a slow registry too. */
 const BUILD_LIMIT_MS = 600_000;
@@ -32,18 +64,40 @@ export interface ReleasedSource {
   readonly build: (root: string) => Promise<void>;
 }
 
-const SOURCE: ReleasedSource = {
-  repository: projectRoot,
-  commit: RELEASED_COMMIT,
-  cacheFolder: join(projectRoot, 'node_modules', '.cache'),
-  build: installAndCompile,
-};
+export function sourceOf({ commit }: Release): ReleasedSource {
+  return { repository: projectRoot, commit, cacheFolder: join(projectRoot, 'node_modules', '.cache'), build: installAndCompile };
+}
+
+/** Defines one suite for each chosen release. Its title begins with the version. */
+export function describeEachRelease(
+  title: string,
+  define: (this: Mocha.Suite, release: Release) => void,
+  applies = (_release: Release) => true,
+): void {
+  const chosen = process.env[RELEASE_VARIABLE];
+  for (const release of RELEASES.filter(applies)) {
+    if (chosen !== undefined && chosen !== release.version) continue;
+    describe(`${release.version}: ${title}`, function () {
+      define.call(this, release);
+    });
+  }
+}
+
+/** Whether the release has keys, `write` and `follow`. */
+export function hasKeys({ level }: Release): boolean {
+  return level >= KEYS_LEVEL;
+}
+
+/** The release's `seqsvr/client`. It is typed as today's, so the caller must use only what that release has. */
+export function clientOf({ root }: Released): Promise<typeof Client> {
+  return import(pathToFileURL(join(root, 'dist', 'src', 'client', 'client.js')).href);
+}
 
 /**
  * The released program, built from this repository's own history the first time and kept. Undefined in a clone without that history
  * (a shallow clone, an unpacked tarball): nothing is fetched.
  */
-export async function releasedProgram(source: ReleasedSource = SOURCE): Promise<Released | undefined> {
+export async function releasedProgram(source: ReleasedSource): Promise<Released | undefined> {
   const { repository, commit, cacheFolder, build } = source;
   const root = join(cacheFolder, `seqsvr-${commit.slice(0, 7)}`);
   const released = { root, main: join(root, 'dist', 'src', 'cli', 'main.js') };
@@ -63,9 +117,9 @@ export async function releasedProgram(source: ReleasedSource = SOURCE): Promise<
 }
 
 /** For a `before` hook: the released program, or the suite is skipped where its history is missing. */
-export async function releasedOrSkip(context: Mocha.Context): Promise<Released> {
+export async function releasedOrSkip(context: Mocha.Context, release: Release): Promise<Released> {
   context.timeout(BUILD_LIMIT_MS);
-  return (await releasedProgram()) ?? context.skip();
+  return (await releasedProgram(sourceOf(release))) ?? context.skip();
 }
 
 async function hasCommit(repository: string, commit: string): Promise<boolean> {
@@ -105,10 +159,12 @@ async function checkOut(repository: string, commit: string, folder: string): Pro
 
 /** Its sources alone: its examples import it by its name, and that does not compile below a folder called node_modules. */
 async function installAndCompile(root: string): Promise<void> {
-  console.error(`building the released program, ${RELEASED_COMMIT.slice(0, 7)} (once)...`);
+  console.error('building a released version (once)...');
   const options = { cwd: root, timeout: BUILD_LIMIT_MS };
-  await run('npm', ['ci', '--include=dev', '--no-audit', '--no-fund', '--prefer-offline', '--loglevel=error'], options);
+  await run('npm', ['ci', '--include=dev', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', '--loglevel=error'], options);
   const config = join(root, 'tsconfig.released.json');
-  writeFileSync(config, JSON.stringify({ extends: './tsconfig.json', include: ['src'] }));
+  writeFileSync(config, JSON.stringify({ extends: './tsconfig.json', include: ['src', 'test/cli/json-shapes.ts'] }));
   await run(process.execPath, [join('node_modules', 'typescript', 'bin', 'tsc'), '-p', config], options);
+  // The console's files, since 0.2.0.
+  if (existsSync(join(root, 'scripts', 'assets.mjs'))) await run(process.execPath, [join('scripts', 'assets.mjs')], options);
 }

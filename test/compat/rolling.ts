@@ -5,7 +5,7 @@ import { pause } from '../jepsen/until.js';
 const LOOK_EVERY_MS = 500;
 const HEALTHY_LIMIT_MS = 60_000;
 
-/** The steps of OPERATIONS.md, "Upgrade" and "The way back", each by the command that an operator types. */
+/** The steps of docs/upgrade.md, each by the command that an operator types. */
 export interface Roll {
   readonly cluster: TestCluster;
   /** The main.js of the version that the cluster is to run: nodes are started with it, and it is the operator's seqctl. */

@@ -1,4 +1,5 @@
 import type { Shape } from '../cli/json-shapes.js';
+import type { Release } from './released.js';
 import { loadVersion, type Version } from './surface/version.js';
 
 /** What a command line ended with. */
@@ -12,9 +13,9 @@ export class Seqctl {
     this.#version = version;
   }
 
-  /** `root`: the folder of a checkout that is built. */
-  static async of(root: string): Promise<Seqctl> {
-    return new Seqctl(await loadVersion(root));
+  /** `root`: the folder of a checkout that is built: this project, or else `release`. */
+  static async of(root: string, release?: Release): Promise<Seqctl> {
+    return new Seqctl(await loadVersion(root, release));
   }
 
   /** Of its JSON, by kind. */

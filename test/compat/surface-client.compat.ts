@@ -6,8 +6,8 @@ import { promisify } from 'node:util';
 import { expect } from 'chai';
 import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
-import { type Edit, ENTRIES, exportedTypes, writeTypings } from './surface/typings.js';
+import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
+import { type Edit, entriesOf, exportedTypes, writeTypings } from './surface/typings.js';
 
 const run = promisify(execFile);
 
@@ -41,15 +41,17 @@ const BREAKS: readonly (Edit & { readonly what: string })[] = [
   },
 ];
 
-describe('a program for the released client', function () {
+describeEachRelease('a program for the released client', function (release) {
   this.timeout(60_000);
+  /** BREAKS edits the declarations of 0.1.0. */
+  const breaks = release.version === '0.1.0' ? BREAKS : [];
   let released: Released;
   let folder: string;
   /** What the compiler says of everything in the folder, a line each. */
   let complaints: readonly string[];
 
   before(async function () {
-    released = await releasedOrSkip(this);
+    released = await releasedOrSkip(this, release);
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
     writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
     mkdirSync(join(folder, 'node_modules'));
@@ -58,7 +60,7 @@ describe('a program for the released client', function () {
     const before = join(released.root, 'dist');
     writeTypings(before, join(folder, 'before'));
     writeTypings(join(projectRoot, 'dist'), join(folder, 'now'));
-    const checks = ['now', ...BREAKS.map((edit, at) => broken(edit, `break-${at}`))].map(compare);
+    const checks = ['now', ...breaks.map((edit, at) => broken(edit, `break-${at}`))].map(compare);
     complaints = compile([...programs, ...checks]);
   });
   after(() => {
@@ -69,7 +71,10 @@ describe('a program for the released client', function () {
   function install(project: string, root: string): string {
     mkdirSync(join(folder, project, 'node_modules'), { recursive: true });
     symlinkSync(root, join(folder, project, 'node_modules', 'seqsvr'));
-    copyFileSync(join(projectRoot, 'test', 'compat', 'surface', 'user-program.ts'), join(folder, project, 'program.ts'));
+    copyFileSync(
+      join(projectRoot, 'test', 'compat', 'surface', hasKeys(release) ? 'user-program-keys.ts' : 'user-program.ts'),
+      join(folder, project, 'program.ts'),
+    );
     return `${project}/program.ts`;
   }
 
@@ -80,11 +85,11 @@ describe('a program for the released client', function () {
 
   /** A file that compiles only where these typings take and give all that those before did. */
   function compare(name: string): string {
-    const parts = Object.values(ENTRIES).map((entry, at) => {
+    const parts = entriesOf(released.root).map((entry, at) => {
       const types = exportedTypes(join(released.root, 'dist'), entry);
       return [
         `import * as before${at} from './before/${entry}.js';`,
-        `import * as now${at} from './${name}/${entry}.js';`,
+        `import * as now${at} from './${name}/${entriesOf(name === 'now' ? projectRoot : released.root)[at]}.js';`,
         `export const all${at}: typeof before${at} = now${at};`,
         // An optional property that is gone does not show above, and a type that no value has neither.
         ...types.map((type) => `export type ${type}${at} = Has<KeyOf<now${at}.${type}>, KeyOf<before${at}.${type}>>;`),
@@ -106,12 +111,12 @@ describe('a program for the released client', function () {
 
   const complaintsAt = (file: string): string[] => complaints.filter((line) => line.startsWith(file));
 
-  it('compiles, as it did', () => {
+  it('still compiles', () => {
     expect(complaintsAt('released/')).to.deep.equal([]);
     expect(complaintsAt('today/')).to.deep.equal([]);
   });
 
-  it('does what it did', async () => {
+  it('behaves as before', async () => {
     const certificates = join(folder, 'certificates');
     const make = (...args: string[]) => run(process.execPath, [released.main, 'cert', ...args, '--out', certificates]);
     await make('create-ca');
@@ -124,14 +129,16 @@ describe('a program for the released client', function () {
     expect(now).to.equal(before);
   });
 
-  it('finds all types, none of which takes or gives less', function () {
-    const names = Object.values(ENTRIES).flatMap((entry) => exportedTypes(join(released.root, 'dist'), entry));
+  it('keeps all exported types compatible', function () {
+    const names = entriesOf(released.root).flatMap((entry) => exportedTypes(join(released.root, 'dist'), entry));
     figure(this, `${names.length} types`);
     expect(names).to.include.members(['SeqClient', 'SeqErrorOptions', 'UidLike', 'MemorySeqFault', 'SetMap']);
     expect(complaintsAt('now').join('\n')).to.equal('');
   });
 
-  it('would be told of every kind of break', function () {
+  if (breaks.length === 0) return;
+
+  it('detects every kind of break', function () {
     figure(this, `${BREAKS.length} kinds`);
     expect(BREAKS.filter((_edit, at) => complaintsAt(`break-${at}.ts`).length === 0).map(({ what }) => what)).to.deep.equal([]);
   });

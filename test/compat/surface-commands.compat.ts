@@ -8,7 +8,7 @@ import { expect } from 'chai';
 import { projectRoot } from '../project-root.js';
 import { PROGRAM } from '../jepsen/node-process.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
 import { type HelpPage, lostSince, readHelp } from './surface/help-page.js';
 import { lostFields } from './surface/shapes.js';
 import { runTranscript } from './surface/transcript.js';
@@ -16,7 +16,7 @@ import { loadVersion, type Version } from './surface/version.js';
 
 /** A busy machine takes its time with a cluster of five processes. */
 const TRANSCRIPT_LIMIT_MS = 300_000;
-/** Defaults that docs/compatibility.md lists as corrected. */
+/** Defaults of 0.1.0 that docs/compatibility.md lists as corrected. */
 const CORRECTED_DEFAULTS = [`cert create-client: --days is no longer 'default: "90"'`];
 /**
  * Fields that a result about a key or a key section lacks. No command line of the release asks for such a result, and
@@ -32,15 +32,15 @@ const ABSENT_FOR_KEYS = [
   'Import.behind[].uid',
 ].map((field) => `${field} was uint64, and is uint64?`);
 
-describe('a script for the released commands', function () {
+describeEachRelease('a script for the released commands', function (release) {
   this.timeout(60_000);
   let released: Released;
   let old: Version;
   let today: Version;
 
   before(async function () {
-    released = await releasedOrSkip(this);
-    old = await loadVersion(released.root);
+    released = await releasedOrSkip(this, release);
+    old = await loadVersion(released.root, release);
     today = await loadVersion(projectRoot);
   });
 
@@ -68,13 +68,15 @@ describe('a script for the released commands', function () {
     }
     figure(this, `${paths.length} commands, ${flagCount} flags`);
     expect(flagCount).to.be.greaterThan(900);
-    expect(lost).to.deep.equal(CORRECTED_DEFAULTS);
+    expect(lost).to.deep.equal(release.version === '0.1.0' ? CORRECTED_DEFAULTS : []);
   });
 
   it('finds every field in the JSON of every command', function () {
     const kinds = Object.keys(old.shapes);
     figure(this, `${kinds.length} kinds`);
-    expect(kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind))).to.deep.equal(ABSENT_FOR_KEYS);
+    expect(kinds.flatMap((kind) => lostFields(old.shapes[kind] ?? {}, today.shapes[kind], kind))).to.deep.equal(
+      hasKeys(release) ? [] : ABSENT_FOR_KEYS,
+    );
   });
 
   it('gets the same exit codes from a node that cannot start', async function () {
@@ -102,7 +104,7 @@ describe('a script for the released commands', function () {
     this.timeout(TRANSCRIPT_LIMIT_MS);
     const folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
     try {
-      const { passedCount, failures } = runTranscript(released.root, folder);
+      const { passedCount, failures } = runTranscript(released.root, release, folder);
       figure(this, `${passedCount} command lines`);
       expect(failures).to.deep.equal([]);
       expect(passedCount).to.be.greaterThan(120);

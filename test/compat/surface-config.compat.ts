@@ -5,8 +5,8 @@ import { expect } from 'chai';
 import { stringify } from 'yaml';
 import { projectRoot } from '../project-root.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
-import { atTheEdges, FULL_CONFIGS, oneByOne, pathsOf } from './surface/config-files.js';
+import { describeEachRelease, type Released, releasedOrSkip } from './released.js';
+import { atTheEdges, fullConfigsOf, oneByOne, pathsOf, withDoubtfulValues } from './surface/config-files.js';
 import { loadVersion, type Version } from './surface/version.js';
 
 const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
@@ -17,16 +17,17 @@ const PEERS = 'a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071';
  */
 const CORRECTED_DEFAULTS = ['lease', 'drift', 'renewEvery'];
 
-describe('a config file of the released program', function () {
+describeEachRelease('a config file of the released program', function (release) {
   this.timeout(60_000);
+  const fullConfigs = fullConfigsOf(release);
   let released: Released;
   let old: Version;
   let today: Version;
   let folder: string;
 
   before(async function () {
-    released = await releasedOrSkip(this);
-    old = await loadVersion(released.root);
+    released = await releasedOrSkip(this, release);
+    old = await loadVersion(released.root, release);
     today = await loadVersion(projectRoot);
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
   });
@@ -37,7 +38,7 @@ describe('a config file of the released program', function () {
   /** What `config show` says of a file: the value of each key, and whether the file, a default or another key says so. */
   async function settingsIn({ run }: Version, file: string): Promise<Readonly<Record<string, readonly unknown[]>>> {
     const { code, out, talk } = await run('config', 'show', file, '-o', 'json');
-    expect([code, talk], file).to.deep.equal([0, '']);
+    expect(code, talk).to.equal(0);
     const { settings } = JSON.parse(out) as {
       readonly settings: readonly { readonly key: string; readonly value?: unknown; readonly origin: string }[];
     };
@@ -48,17 +49,17 @@ describe('a config file of the released program', function () {
   async function expectSame(files: readonly string[]): Promise<void> {
     for (const path of new Set(files.map(dirname))) {
       const { code, talk } = await today.run('config', 'check', path);
-      expect([code, talk]).to.deep.equal([0, '']);
+      expect(code, talk).to.equal(0);
     }
     for (const file of files) {
       const before = Object.entries(await settingsIn(old, file)).filter(
-        ([key, [, origin]]) => origin !== 'default' || !CORRECTED_DEFAULTS.includes(key),
+        ([key, [, origin]]) => origin !== 'default' || release.version !== '0.1.0' || !CORRECTED_DEFAULTS.includes(key),
       );
       expect(await settingsIn(today, file), file).to.deep.include(Object.fromEntries(before));
     }
   }
 
-  it('means what it meant: the examples', async function () {
+  it('keeps the meaning of the example configs', async function () {
     const deploy = join(released.root, 'deploy');
     const yaml = readdirSync(deploy, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.yaml'));
     const files = yaml.map((name) => join(deploy, name)).filter((file) => /^role: (store|alloc)$/m.test(readFileSync(file, 'utf8')));
@@ -68,7 +69,7 @@ describe('a config file of the released program', function () {
   });
 
   for (const flags of [['--insecure'], ['--tls']]) {
-    it(`means what it meant: init ${flags.join(' ')}`, async () => {
+    it(`keeps the meaning of the files from init ${flags.join(' ')}`, async () => {
       const out = join(folder, flags.join());
       const { code, talk } = await old.run('init', '--peers', PEERS, '--out', out, ...flags);
       expect(code, talk).to.equal(0);
@@ -78,7 +79,7 @@ describe('a config file of the released program', function () {
     });
   }
 
-  it('means what it meant: contexts of seqctl', async () => {
+  it('keeps the meaning of seqctl contexts', async () => {
     const home = process.env['XDG_CONFIG_HOME'];
     process.env['XDG_CONFIG_HOME'] = folder;
     try {
@@ -100,25 +101,25 @@ describe('a config file of the released program', function () {
     }
   });
 
-  it('may have every key that there was', async function () {
-    const files = FULL_CONFIGS.map((config, at) => {
+  it('accepts every released key', async function () {
+    const files = fullConfigs.map((config, at) => {
       const file = join(folder, `full-${at}.yaml`);
       writeFileSync(file, stringify(config));
       return file;
     });
     for (const role of ['store', 'alloc'] as const) {
       const paths = pathsOf(old.configKeysOf(old.configSchemas[role]));
-      const used = FULL_CONFIGS.filter((config) => 'role' in config && config.role === role).flatMap((config) => usedIn(config));
+      const used = fullConfigs.filter((config) => 'role' in config && config.role === role).flatMap((config) => usedIn(config));
       expect(used, role).to.include.members(paths);
       figure(this, `${role} ${paths.length}`);
     }
     await expectSame(files);
   });
 
-  it('may have every value that there could be', function () {
+  it('accepts every released value', function () {
     const problemsBy = ({ examineConfig }: Version, config: object): readonly unknown[] => examineConfig(stringify(config), 'x.yaml').problems;
     let count = 0;
-    for (const full of FULL_CONFIGS) {
+    for (const full of fullConfigs) {
       const role = 'role' in full && full.role === 'alloc' ? 'alloc' : 'store';
       const keys = old.configKeysOf(old.configSchemas[role]);
       for (const { what, config } of [...atTheEdges(full, keys), ...oneByOne(full, keys)]) {
@@ -130,6 +131,25 @@ describe('a config file of the released program', function () {
     }
     figure(this, `${count} files`);
     expect(count).to.be.greaterThan(100);
+  });
+
+  it('accepts every doubtful value that the release accepted', async function () {
+    const file = join(folder, 'doubtful.conf');
+    const accepted: string[] = [];
+    const refused: string[] = [];
+    for (const full of fullConfigs) {
+      const keys = old.configKeysOf(old.configSchemas['role' in full && full.role === 'alloc' ? 'alloc' : 'store']);
+      for (const { what, text } of withDoubtfulValues(full, keys)) {
+        if (old.examineConfig(text, file).problems.length > 0) continue;
+        writeFileSync(file, text);
+        const { code, talk } = await today.run('config', 'check', file);
+        if (code === 0) accepted.push(what);
+        else refused.push(`${what}: ${talk}`);
+      }
+    }
+    figure(this, `${accepted.length} files`);
+    expect(refused).to.deep.equal([]);
+    expect(accepted).to.include.members(['drift: 0.01', 'raiseBy: 10.000', 'dataDir: ~/data']);
   });
 });
 

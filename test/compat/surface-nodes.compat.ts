@@ -9,7 +9,7 @@ import { projectRoot } from '../project-root.js';
 import { faultsOf } from '../unit/gateway/json-schema.js';
 import { readPage } from '../unit/telemetry/page.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { describeEachRelease, type Released, releasedOrSkip } from './released.js';
 import { type Cluster, startCluster } from './surface/cluster.js';
 import { type Description, requestsOf } from './surface/http-requests.js';
 
@@ -20,7 +20,7 @@ const NODES: readonly (readonly [string, (cluster: Cluster) => readonly string[]
   ['an AllocSvr', ({ alloc }) => [alloc]],
 ];
 
-describe('what was set up around the released nodes', function () {
+describeEachRelease('what was set up around the released nodes', function (release) {
   this.timeout(60_000);
   let released: Released;
   let folder: string;
@@ -28,7 +28,7 @@ describe('what was set up around the released nodes', function () {
   let today: Cluster;
 
   before(async function () {
-    released = await releasedOrSkip(this);
+    released = await releasedOrSkip(this, release);
     this.timeout(START_LIMIT_MS);
     folder = mkdtempSync(join(tmpdir(), 'seqsvr-surface-'));
     const start = (name: string, program: string): Promise<Cluster> => {
@@ -69,7 +69,7 @@ describe('what was set up around the released nodes', function () {
     }
   });
 
-  it('has alerts, recording rules and a dashboard whose metrics are there', async function () {
+  it('exports every metric that released alerts, rules and dashboards use', async function () {
     const expressions = [
       ...alerts(released.root).map(({ expr }) => expr),
       ...recordings(released.root).map(({ expr }) => expr),
@@ -86,7 +86,7 @@ describe('what was set up around the released nodes', function () {
     expect([...asked].filter((name) => !known.has(name) && !others.includes(name))).to.deep.equal([]);
   });
 
-  it('is answered over HTTP as it was described', async function () {
+  it('answers HTTP requests as the released OpenAPI document says', async function () {
     // A field may join an answer.
     const withoutEnd = (key: string, value: unknown): unknown => (key === 'additionalProperties' ? undefined : value);
     const described = JSON.parse(readFileSync(join(released.root, 'docs', 'openapi.json'), 'utf8'), withoutEnd) as Description;

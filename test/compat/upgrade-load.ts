@@ -1,3 +1,4 @@
+import type { Counter, SeqClient } from '../../src/client/client.js';
 import type { Operation } from '../../src/verify/history.js';
 import type { History } from '../jepsen/history.js';
 import { pause, until } from '../jepsen/until.js';
@@ -9,18 +10,29 @@ const ROUND_CALLS = 10;
 const RANGE_COUNT = 3;
 const REST_LIMIT_MS = 30_000;
 
-/** What the load needs of a client, of whichever version. */
-interface Caller {
-  next(uid: bigint): Promise<bigint>;
-  nextRange(uid: bigint, count: number): Promise<{ readonly first: bigint; readonly last: bigint }>;
-  nextMany(uids: readonly bigint[]): Promise<readonly unknown[]>;
-  current(uid: bigint): Promise<{ readonly seq: bigint }>;
-  close(): Promise<void>;
+/** The history records uids only, so key N stands in it as uid KEY_BASE + N, which no set serves. */
+const KEY_BASE = 2n ** 63n;
+
+/** `seqsvr/client` of any version. */
+export type ClientModule = { readonly SeqClient: typeof SeqClient };
+
+/** The calls on one uid or key. */
+type Calls = Pick<Counter, 'next' | 'nextRange' | 'current'>;
+
+/** Stand-ins for `count` keys, to list among the uids of a load. */
+export function keysAsUids(count: number): bigint[] {
+  return Array.from({ length: count }, (_, at) => KEY_BASE + BigInt(at));
 }
 
-/** `seqsvr/client` of a version. */
-export interface ClientModule {
-  readonly SeqClient: { connect(options: { readonly endpoints: readonly string[] }): Promise<Caller> };
+/** The key that a stand-in stands for. */
+export function keyOf(standIn: bigint): string {
+  return `key-${standIn - KEY_BASE}`;
+}
+
+/** Avoids `client.uid()`, which 0.1.0 lacks. */
+function callsOn(client: SeqClient, uid: bigint): Calls {
+  if (uid >= KEY_BASE) return client.key(keyOf(uid));
+  return { next: () => client.next(uid), nextRange: (count) => client.nextRange(uid, count), current: () => client.current(uid) };
 }
 
 /**
@@ -29,12 +41,12 @@ export interface ClientModule {
  */
 export class UpgradeLoad {
   readonly #history: History;
-  readonly #callers: readonly Caller[];
+  readonly #callers: readonly SeqClient[];
   readonly #running: readonly Promise<void>[];
   #isResting = false;
   #isStopping = false;
 
-  private constructor(callers: ReadonlyMap<string, Caller>, uids: readonly bigint[], history: History) {
+  private constructor(callers: ReadonlyMap<string, SeqClient>, uids: readonly bigint[], history: History) {
     this.#history = history;
     this.#callers = [...callers.values()];
     this.#running = [...callers].flatMap(([name, caller]) => uids.map((uid) => this.#work(name, caller, uid)));
@@ -48,8 +60,8 @@ export class UpgradeLoad {
     readonly history: History;
   }): Promise<UpgradeLoad> {
     const { modules, endpoints, uids, history } = options;
-    const callers = new Map<string, Caller>();
-    for (const [name, { SeqClient }] of Object.entries(modules)) callers.set(name, await SeqClient.connect({ endpoints }));
+    const callers = new Map<string, SeqClient>();
+    for (const [name, module] of Object.entries(modules)) callers.set(name, await module.SeqClient.connect({ endpoints }));
     return new UpgradeLoad(callers, uids, history);
   }
 
@@ -84,7 +96,7 @@ export class UpgradeLoad {
     await Promise.all(this.#callers.map((caller) => caller.close()));
   }
 
-  async #work(name: string, caller: Caller, uid: bigint): Promise<void> {
+  async #work(name: string, caller: SeqClient, uid: bigint): Promise<void> {
     for (let turn = 0; !this.#isStopping; await pause(PACE_MS)) {
       if (this.#isResting) continue;
       await this.#call(name, caller, uid, turn % ROUND_CALLS);
@@ -93,19 +105,20 @@ export class UpgradeLoad {
   }
 
   /** Whatever a client throws is a failed call: the classes of another version's errors are not ours. */
-  async #call(client: string, caller: Caller, uid: bigint, turn: number): Promise<void> {
+  async #call(client: string, caller: SeqClient, uid: bigint, turn: number): Promise<void> {
+    const calls = callsOn(caller, uid);
     const isRead = turn === 1;
     const count = isRead ? 0 : turn === 2 ? RANGE_COUNT : 1;
     const pending = this.#history.begin({ client, call: isRead ? 'current' : 'next', uid, count });
     try {
       if (isRead) {
-        const { seq } = await caller.current(uid);
+        const { seq } = await calls.current();
         pending.value(seq, false);
       } else if (count === 1) {
-        const seq = await caller.next(uid);
+        const seq = await calls.next();
         pending.numbers(seq, seq);
       } else {
-        const { first, last } = await caller.nextRange(uid, count);
+        const { first, last } = await calls.nextRange(count);
         pending.numbers(first, last);
       }
     } catch (error) {

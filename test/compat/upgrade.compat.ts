@@ -1,9 +1,9 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import * as thisClient from '../../src/client/client.js';
+import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
 import type { Operation } from '../../src/verify/history.js';
 import { TestCluster } from '../jepsen/cluster.js';
@@ -11,15 +11,17 @@ import { History } from '../jepsen/history.js';
 import { PROGRAM } from '../jepsen/node-process.js';
 import { pause } from '../jepsen/until.js';
 import { figure } from './figure.js';
-import { type Released, releasedOrSkip } from './released.js';
+import { ReaderLoad } from './reader-load.js';
+import { clientOf, describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
 import { replaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from './rolling.js';
-import { type ClientModule, jumpsOf, UpgradeLoad } from './upgrade-load.js';
+import { jumpsOf, keysAsUids, UpgradeLoad } from './upgrade-load.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
 const SECTIONS = Number(process.env['SEQSVR_COMPAT_SECTIONS'] ?? 300);
 const UIDS_PER_SECTION = 100_000;
 /** That are called on all the time: one in a section, and no more in all. */
 const BUSY_UIDS_MAX = 300;
+const BUSY_KEYS = 50;
 const QUIET_MS = 1_000;
 /** Of what must not be there, in the message of a failed test. */
 const SHOWN_MAX = 5;
@@ -31,8 +33,8 @@ interface Level {
   readonly nodes: readonly { readonly name: string; readonly knownLevel: number }[];
 }
 
-/** One story on one cluster, by the steps of OPERATIONS.md. Clients of both versions call on the same uids all the time. */
-describe('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function () {
+/** One story on one cluster, by the steps of docs/upgrade.md. Clients of both versions call on the same uids all the time. */
+describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
   this.timeout(600_000);
   this.bail(true);
   /** One in every section, called on between the steps alone. */
@@ -41,21 +43,25 @@ describe('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function
   let released: Released;
   let cluster: TestCluster;
   let load: UpgradeLoad;
+  let readers: ReaderLoad | undefined;
   let older: Roll;
   let newer: Roll;
   let hasFailed = false;
 
   before(async function () {
-    released = await releasedOrSkip(this);
+    released = await releasedOrSkip(this, release);
     const geometry = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
     cluster = await TestCluster.start({ program: released.main, storeConfig: { geometry } });
     older = { cluster, program: released.main };
     newer = { cluster, program: PROGRAM };
-    const releasedClient = (await import(pathToFileURL(join(released.root, 'dist', 'src', 'client', 'client.js')).href)) as ClientModule;
+    const releasedClient = await clientOf(released);
     const count = Math.min(SECTIONS, BUSY_UIDS_MAX);
     const uids = Array.from({ length: count }, (_, at) => BigInt(Math.floor((at * SECTIONS) / count) * UIDS_PER_SECTION));
-    load = await UpgradeLoad.start({ modules: { released: releasedClient, this: thisClient }, endpoints: cluster.endpoints, uids, history });
+    const keys = keysAsUids(hasKeys(release) ? BUSY_KEYS : 0);
+    const clients = { modules: { released: releasedClient, this: thisClient }, endpoints: cluster.endpoints };
+    load = await UpgradeLoad.start({ ...clients, uids: [...uids, ...keys], history });
     await load.whileResting(() => load.sweep(quietUids));
+    if (hasKeys(release)) readers = await ReaderLoad.start(clients);
     await pause(QUIET_MS);
   });
 
@@ -67,23 +73,24 @@ describe('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function
 
   after(async () => {
     await load?.stop();
+    await readers?.close();
     await cluster?.dispose({ keep: hasFailed });
   });
 
-  it('stores first, then AllocSvrs: no call fails and no number jumps', async function () {
+  it('upgrades stores, then AllocSvrs, without a failed call or a jump', async function () {
     await measured(this, async () => {
       await replaceStores(newer);
       await expectHeldBack(cluster.allocNames);
-      // A key that the released program does not know.
+      // A key that 0.1.0 does not know.
       for (const name of cluster.allocNames) cluster.editConfig(name, (file) => ({ ...file, cluster: cluster.clusterId }));
       await replaceAllocs(newer);
       await seqctl(newer, 'cluster', 'version');
     });
-    expect((await level()).level).to.equal(0);
+    expect((await level()).level).to.equal(release.level);
     await seqctl(newer, 'cluster', 'level', 'hold', '--reason', 'a week of trial');
   });
 
-  it('the way back before the level rose, AllocSvrs first: the same', async function () {
+  it('rolls back before the level rises, without a failed call or a jump', async function () {
     await measured(this, async () => {
       for (const name of cluster.allocNames) cluster.editConfig(name, (file) => ({ ...file, cluster: undefined }));
       await replaceAllocs(older);
@@ -92,7 +99,7 @@ describe('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function
     });
   });
 
-  it('upgraded again and raised to the new level: the same', async function () {
+  it('upgrades again and raises the level, without a failed call or a jump', async function () {
     await measured(this, async () => {
       await replaceStores(newer);
       await replaceAllocs(newer);
@@ -100,15 +107,24 @@ describe('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function
       await seqctl(newer, 'cluster', 'level', 'release');
       await seqctl(newer, 'cluster', 'level', 'raise', '--yes');
     });
-    expect((await level()).level).to.be.above(0);
+    expect((await level()).level).to.equal(NEWEST_LEVEL);
   });
 
-  it('refuses the released program from then on, with a sentence, and its data is as good as before', async function () {
+  it('then refuses the released version with a message, and harms no data', async function () {
     await measured(this, async () => {
-      expect(await refusalOf('store-1')).to.match(/ended with 2: .*this program reads 2: use the version that wrote it/s);
-      expect(await refusalOf('alloc-1')).to.match(/ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs 0\.1\.0/s);
+      expect(await refusalOf('store-1')).to.match(/ended with 2: .*(use the version that wrote it|start a newer one)/s);
+      expect(await refusalOf('alloc-1')).to.match(/ended with 6: .*the cluster has risen to level \d+, and alloc-1 runs /s);
     });
   });
+
+  if (hasKeys(release)) {
+    it('kept writes open across every restart, and no follower missed a record', async function () {
+      const { recordCount, errors, missed } = await readers!.finish();
+      figure(this, `${recordCount} records, ${errors.length} errors, ${missed.length} missed`);
+      expect([errors.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
+      expect(recordCount).to.be.above(0);
+    });
+  }
 
   it('gave every number once and in order, and no store differed or was quarantined', async function () {
     await load.stop();
@@ -121,12 +137,12 @@ describe('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function
   /** These nodes still run the released program: the level stays, and whoever wants to raise it is told who is behind. */
   async function expectHeldBack(names: readonly string[]): Promise<void> {
     const { level: at, nodes } = await level();
-    const behind = nodes.filter(({ knownLevel }) => knownLevel === 0).map(({ name }) => name);
-    expect({ at, behind }).to.deep.equal({ at: 0, behind: names });
+    const behind = nodes.filter(({ knownLevel }) => knownLevel === release.level).map(({ name }) => name);
+    expect({ at, behind }).to.deep.equal({ at: release.level, behind: names });
     const { code, stderr } = await cluster.run('cluster', 'level', 'raise', '--yes', '--endpoints', cluster.storeEndpoints);
     expect({ code, stderr }).to.deep.equal({
       code: 2,
-      stderr: `error INVALID_ARGUMENT: the level stays at 0: an older program runs on ${names.map((name) => `${name} (0.1.0)`).join(', ')}\n`,
+      stderr: `error INVALID_ARGUMENT: the level stays at ${release.level}: an older program runs on ${names.map((name) => `${name} (${release.version})`).join(', ')}\n`,
     });
   }
 

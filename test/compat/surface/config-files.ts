@@ -1,4 +1,6 @@
+import { stringify } from 'yaml';
 import type { ConfigKey } from '../../../src/config/keys.js';
+import { hasKeys, type Release } from '../released.js';
 
 /** Below everything that a value may be at its least: an election of 3ms lets a lease be 50ms. */
 const STORE = {
@@ -51,8 +53,27 @@ const ALLOC = {
   tls: { ca: 'ca', cert: 'cert', key: 'key', tokens: 'tokens' },
 };
 
-/** Files with every key that the released program knows, each with a value that is not its default where it can have one. */
-export const FULL_CONFIGS: readonly object[] = [{ ...STORE, nodeId: 1 }, { ...STORE, join: true }, ALLOC];
+/** Files with every key that the release knows, each with a value that is not its default where it can have one. */
+export function fullConfigsOf(release: Release): readonly object[] {
+  const store = hasKeys(release) ? { ...STORE, keySlots: 1_024, writeTimeout: '20s' } : STORE;
+  return [{ ...store, nodeId: 1 }, { ...store, join: true }, hasKeys(release) ? { ...ALLOC, cluster: STORE.cluster } : ALLOC];
+}
+
+/** Values as YAML text, by key type, that are probably mistakes. A release may have accepted them all the same. */
+const DOUBTFUL: Readonly<Record<string, readonly string[]>> = {
+  share: ['0.01', '1', '10.000ppm'],
+  'whole number': ['10.000', '1e1', '0x10'],
+  duration: ['10.000s', '0.5s', '10'],
+  path: ['~/data', '$HOME/data', "'${DATA}'", "'<path>'", "'C:\\data'", "'a: [::1]:70 b'"],
+  'host:port': ["'$HOST:7000'", '10.0.0.256:7000', 'a/b:7000', 'localhost:7000', "'[::1]:7000'", "'*:7000'"],
+};
+
+/** The text of the config once for each top-level key and each doubtful value of its type. */
+export function withDoubtfulValues(config: object, keys: readonly ConfigKey[]): { readonly what: string; readonly text: string }[] {
+  return keys.flatMap(({ name, type }) =>
+    (DOUBTFUL[type] ?? []).map((value) => ({ what: `${name}: ${value}`, text: `${stringify({ ...config, [name]: undefined })}${name}: ${value}\n` })),
+  );
+}
 
 /** The path of every key of a schema: `tls.peer.ca`, `members.id`. */
 export function pathsOf(keys: readonly ConfigKey[], above = ''): string[] {

@@ -30,6 +30,13 @@ export interface Asked {
 const VALUES: Readonly<Record<string, unknown>> = {
   uid: '42',
   uids: ['7', '8', '7'],
+  key: 'inbox/ada',
+  keys: ['a', 'b', 'a'],
+  id: '0123456789abcdef0123456789abcdef',
+  seq: '1',
+  to: '100',
+  after: '0',
+  waitMs: 1,
   count: 5,
   floor: '1',
   strict: true,

@@ -1,7 +1,8 @@
 import { spawnSync } from 'node:child_process';
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { projectRoot } from '../../project-root.js';
+import type { Release } from '../released.js';
 
 /** Tests of the released transcript that hold what is promised: each command line with its exit code and its JSON. What people read may change. */
 const PROMISED = 'seqctl |ends with 130|has exit code 3|is healthy|is degraded';
@@ -10,31 +11,28 @@ const TALK_CHECK = /^ +if \(says !== undefined\) .*\n/m;
 /** The check that rejects added fields in JSON. A later release may add fields. */
 const ADDED_FIELDS_CHECK = /^ +\.\.\.unknown\.map.*\n/m;
 /** Modules that the transcript runs. They come from this build. */
-const UNDER_TEST = ['cli/main', 'cli/program', 'client/client'];
-/** Modules from which the transcript takes its expectations and helpers. They come from the released build. */
-const EXPECTATIONS = ['cli/command-tree', 'cli/front-door', 'cli/help', 'cli/ids', 'cli/json-shapes'];
-
+const UNDER_TEST = ['cli/main.js', 'cli/program.js', 'client/client.js'];
 export interface TranscriptRun {
   readonly passedCount: number;
   /** Of each that failed, its command line and why. */
   readonly failures: readonly string[];
 }
 
-/** Runs the transcript of the program in `root`, as it was written for that one, with the program of this build. `folder` is empty. */
-export function runTranscript(root: string, folder: string): TranscriptRun {
+/** Runs the transcript of the release in `root`, as it was written, with the program of this build. `folder` is empty. */
+export function runTranscript(root: string, release: Release, folder: string): TranscriptRun {
   const tests = join(folder, 'dist', 'test');
-  mkdirSync(tests, { recursive: true });
-  for (const name of ['transcript', 'project-root.ts']) cpSync(join(root, 'test', name), join(tests, name), { recursive: true });
+  cpSync(join(root, 'test'), tests, { recursive: true });
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }));
-  for (const module of [...UNDER_TEST, ...EXPECTATIONS]) {
-    const path = join('dist', 'src', `${module}.js`);
+  // The transcript takes its expectations and helpers from the released build.
+  for (const name of readdirSync(join(root, 'dist', 'src'), { recursive: true, encoding: 'utf8' }).filter((each) => each.endsWith('.js'))) {
+    const path = join('dist', 'src', name);
     mkdirSync(dirname(join(folder, path)), { recursive: true });
-    symlinkSync(join(UNDER_TEST.includes(module) ? projectRoot : root, path), join(folder, path));
+    symlinkSync(join(UNDER_TEST.includes(name) ? projectRoot : root, path), join(folder, path));
   }
   symlinkSync(join(projectRoot, 'node_modules'), join(folder, 'node_modules'));
-  const file = join(tests, 'transcript', 'transcript.test.ts');
+  const file = join(tests, release.transcript, 'transcript.test.ts');
   removeCheck(file, TALK_CHECK);
-  removeCheck(join(tests, 'transcript', 'shape.ts'), ADDED_FIELDS_CHECK);
+  removeCheck(join(tests, release.transcript, 'shape.ts'), ADDED_FIELDS_CHECK);
   const report = join(folder, 'report.json');
   const mocha = join(projectRoot, 'node_modules', 'mocha', 'bin', 'mocha.js');
   const reporter = ['--reporter', 'json', '--reporter-option', `output=${report}`];

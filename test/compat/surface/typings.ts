@@ -1,8 +1,13 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-/** Declarations behind `seqsvr/client` and `seqsvr/testing`, without their ending. */
-export const ENTRIES = { client: 'src/client/client', testing: 'src/client/testing' } as const;
+/** The declarations behind `seqsvr/client` and `seqsvr/testing` in the package at `root`, below `dist` and without their ending. */
+export function entriesOf(root: string): readonly string[] {
+  const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+    readonly exports: Readonly<Record<string, { readonly types: string }>>;
+  };
+  return ['./client', './testing'].map((name) => exports[name]!.types.slice('./dist/'.length, -'.d.ts'.length));
+}
 
 /** Types without an exported name, of options for the project's own tests: nobody else has a value of them. */
 const OWN: Readonly<Record<string, string>> = {
@@ -23,7 +28,7 @@ export interface Edit {
  * classes are alike, and parameters of methods may be narrower than promised. Throws when the text to be edited is not there.
  */
 export function writeTypings(dist: string, into: string, edit?: Edit): void {
-  const found = new Set<string>(Object.values(ENTRIES));
+  const found = new Set<string>(entriesOf(dirname(dist)));
   // A set goes on with what joins it meanwhile.
   for (const file of found) {
     const whole = OWN[file] ?? readFileSync(join(dist, `${file}.d.ts`), 'utf8');

@@ -6,7 +6,7 @@ import type { examineConfig } from '../../../src/config/config.js';
 import type { keysOf } from '../../../src/config/keys.js';
 import type { CONFIG_SCHEMAS } from '../../../src/config/schema.js';
 import type { JSON_SHAPES } from '../../cli/json-shapes.js';
-import { projectRoot } from '../../project-root.js';
+import type { Release } from '../released.js';
 
 interface Said {
   readonly code: number;
@@ -27,7 +27,6 @@ export interface Version {
 
 /** The modules that export what `Version` needs, below `dist`. */
 const MODULES = ['src/cli/command-tree', 'test/cli/json-shapes', 'src/config/config', 'src/config/schema', 'src/config/keys', 'src/cli/program'];
-const RELEASED_MODULES = ['command-tree', 'json-shapes', 'config', 'config-keys', 'program'].map((name) => `src/cli/${name}`);
 
 interface Exports {
   readonly COMMANDS: typeof COMMANDS;
@@ -38,9 +37,9 @@ interface Exports {
   readonly runProgram: typeof runProgram;
 }
 
-/** The version that is built in `root`: this project, or the released program. */
-export async function loadVersion(root: string): Promise<Version> {
-  const paths = (root === projectRoot ? MODULES : RELEASED_MODULES).map((name) => pathToFileURL(join(root, 'dist', `${name}.js`)).href);
+/** The version that is built in `root`: this project, or else `release`. */
+export async function loadVersion(root: string, release?: Release): Promise<Version> {
+  const paths = (release?.modules ?? MODULES).map((name) => pathToFileURL(join(root, 'dist', `${name}.js`)).href);
   const program: Exports = Object.assign({}, ...(await Promise.all(paths.map((path) => import(path)))));
   return {
     commands: program.COMMANDS,
