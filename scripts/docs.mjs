@@ -170,9 +170,11 @@ Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each
 - A relative path is resolved against the working directory.
 - Values are literal: \`~\`, \`$HOME\` and \`\${HOSTNAME}\` are not expanded.
 
-Some values parse but are probably mistakes: an unexpanded variable, \`raiseBy: 10.000\` (which is 10), \`drift: 0.01\` (a bare
-number is parts per million), or an initial member that does not listen on its address under \`members\`.
+Some values parse but are probably mistakes: \`dataDir: ~/x\`, \`raiseBy: 10.000\` (which is 10) or \`drift: 0.01\` (a bare number is parts per million).
 \`seqsvr config check\` warns about them, and \`--strict\` makes it fail. A node uses them as written and logs \`settingDoubted\`.
+
+The check and a StoreSvr with a new \`dataDir\` reject an address that cannot work: one with a variable or an impossible host, or an initial member's
+address on which it does not listen. If that address is forwarded, say so with \`advertise\`.
 
 ## A StoreSvr: \`role: store\`
 

@@ -8,7 +8,7 @@ import { findRole, readSettings } from './read-settings.js';
 import { ALLOC_RULES, electionMaxOf, leaseMsOf, advertisedAddresses, STORE_RULES } from './rules.js';
 import { allocSchema, type AllocSettings, CONFIG_SCHEMAS, storeSchema, type StoreSettings, toLimits } from './schema.js';
 import { type TlsConfig, toTls } from './tls.js';
-import { addressWarnings, valueWarnings } from './warnings.js';
+import { addressWarnings, type ConfigWarning, unusableAddresses, valueWarnings } from './warnings.js';
 
 export type NodeConfig = StoreConfig | AllocConfig;
 
@@ -111,18 +111,23 @@ interface ConfigReport {
   readonly document: ConfigDocument;
   /** Errors that prevent any node from starting. */
   readonly problems: readonly ConfigProblem[];
-  /** Values that parse but are probably mistakes. They are used as written, as in 0.1.0. */
-  readonly warnings: readonly ConfigProblem[];
+  readonly warnings: readonly ConfigWarning[];
 }
 
 /**
  * Reads and checks a config file. Throws INVALID_ARGUMENT listing every problem with its file, line, key, value and
- * rule. `warn` receives a line for each value that is probably a mistake.
+ * rule.
  */
-export function loadConfig(file: string, warn?: (line: string) => void): NodeConfig {
+export function loadConfig(file: string): NodeConfig {
+  return parseConfig(readTextFile(file, 'config file'), file);
+}
+
+/** Loads the config for a new data directory, which also rejects unusable addresses. `warn` receives the other warnings. */
+export function loadNewConfig(file: string, warn: (line: string) => void): NodeConfig {
   const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
-  if (config === undefined) throw configError(problems);
-  for (const warning of warnings) warn?.(`warning: ${formatProblem(warning)}`);
+  const errors = [...problems, ...unusableAddresses(warnings)];
+  if (config === undefined || errors.length > 0) throw configError(errors);
+  for (const warning of warnings) warn(`warning: ${formatProblem(warning)}`);
   return config;
 }
 

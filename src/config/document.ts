@@ -119,8 +119,8 @@ export class ConfigDocument {
   #quoteAddresses(text: string): string {
     return text.replaceAll(BARE_IPV6, (address: string, at: number) => {
       const line = text.slice(0, at).split('\n').length;
-      // An address in a comment needs no quotes.
-      if (/(^|\s)#/.test(text.slice(text.lastIndexOf('\n', at) + 1, at))) return address;
+      // An address in a comment or inside a quoted value needs no quotes.
+      if (/(^|\s)#|['"]/.test(text.slice(text.lastIndexOf('\n', at) + 1, at).replaceAll(/'[^']*'|"[^"]*"/g, ''))) return address;
       this.#problems.push(this.#syntaxProblem(line, `YAML reads brackets as a list; put the address in quotes: '${address}'`));
       return `'${address}'`;
     });

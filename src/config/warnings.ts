@@ -42,12 +42,25 @@ const CHECKS: Readonly<Record<string, (written: string) => string | undefined>> 
   },
 };
 
+/** A value that parses but is probably a mistake. */
+export interface ConfigWarning extends ConfigProblem {
+  /** The value is an address that cannot work. `config check` and a new store reject it; other nodes only log it. */
+  readonly isUnusable?: true;
+  /** Set if the address does work when connections to `address` are forwarded to `listen`. */
+  readonly way?: { readonly address: string; readonly listen: string };
+}
+
+export function unusableAddresses(warnings: readonly ConfigWarning[]): ConfigWarning[] {
+  return warnings.filter(({ isUnusable }) => isUnusable);
+}
+
 /** Finds the values that parse but are probably mistakes. */
-export function valueWarnings(schema: z.ZodObject, raw: unknown, document: ConfigDocument): ConfigProblem[] {
+export function valueWarnings(schema: z.ZodObject, raw: unknown, document: ConfigDocument): ConfigWarning[] {
   return valuesIn(keysOf(schema), raw, []).flatMap(({ path, type }) => {
     const written = document.sourceAt(path);
     const warning = written === undefined ? undefined : CHECKS[type]?.(written);
-    return warning === undefined ? [] : [document.problem(path, warning)];
+    if (warning === undefined) return [];
+    return [{ ...document.problem(path, warning), ...(type === 'host:port' && { isUnusable: true }) }];
   });
 }
 
@@ -55,7 +68,7 @@ export function valueWarnings(schema: z.ZodObject, raw: unknown, document: Confi
  * Warns if an initial member does not listen on the address in its `members` entry, because the stores could then never
  * connect. Setting `advertise` declares that the address is forwarded and silences the warning.
  */
-export function addressWarnings(settings: StoreSettings, document: ConfigDocument): ConfigProblem[] {
+export function addressWarnings(settings: StoreSettings, document: ConfigDocument): ConfigWarning[] {
   const { join, members, nodeId } = settings;
   const index = members.findIndex(({ id }) => id === nodeId);
   const own = members[index];
@@ -66,13 +79,15 @@ export function addressWarnings(settings: StoreSettings, document: ConfigDocumen
   ] as const;
   return listeners
     .filter(({ key, listed, advertise }) => settings[advertise] === undefined && !mayReach(own[listed], settings[key]))
-    .map(({ key, listed, advertise }) =>
-      document.problem(
+    .map(({ key, listed, advertise }) => ({
+      ...document.problem(
         ['members', index, listed],
         `others dial ${own[listed]}, and this store listens on ${settings[key]} (${key}): correct one of them, ` +
           `or set '${advertise}: ${own[listed]}' if the address is forwarded`,
       ),
-    );
+      isUnusable: true,
+      way: { address: own[listed], listen: settings[key] },
+    }));
 }
 
 /** Whether dialling `address` could reach `listen`. A host name is assumed to be a non-loopback address of this machine. */

@@ -4,7 +4,7 @@ import { systemRandom } from '../base/random.js';
 import { readTextFile } from '../base/text-file.js';
 import { onTracingFailure } from '../base/tracing.js';
 import { examineConfig, isSupervisor, type NodeConfig, configError } from '../config/config.js';
-import type { ConfigProblem } from '../config/document.js';
+import { type ConfigWarning, unusableAddresses } from '../config/warnings.js';
 import { workerConfig } from '../config/workers.js';
 import { GRPC_TESTED, hasInternals, FALLBACK_LIMITATIONS } from '../rpc/server/grpc-internals.js';
 import { quietGrpc } from '../rpc/transport.js';
@@ -13,6 +13,7 @@ import { createLog, RecentLog } from '../telemetry/log.js';
 import { dependencyFindings, requireDependencies } from './dependency-floors.js';
 import { collectWhenIdle } from './heap.js';
 import type { NodeLog } from './log-lines.js';
+import { isForwardedTo } from './own-address.js';
 import { runProcess, STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS, systemProcess } from './process.js';
 import { requireTls } from './tls-files.js';
 
@@ -53,24 +54,36 @@ export async function start(options: { readonly config: string; readonly logLeve
   });
 }
 
-/** Loads the config. Warnings never prevent a start, because earlier releases accepted those values. */
+/** Loads the config. A store without data rejects unusable addresses, because it would commit them to a new cluster. */
 async function loadStartConfig({
   config: file,
   worker,
 }: {
   readonly config: string;
   readonly worker: number | undefined;
-}): Promise<{ readonly config: NodeConfig; readonly warnings: readonly ConfigProblem[] }> {
+}): Promise<{ readonly config: NodeConfig; readonly warnings: readonly ConfigWarning[] }> {
   const { config, problems, warnings } = examineConfig(readTextFile(file, 'config file'), file);
   if (config === undefined) throw configError(problems);
   if (config.role === 'store') {
     const { wasUsed } = await import('../store/storage/data-dir.js');
-    if (!(await wasUsed(config.dataDir))) requireTls(config.tls);
+    if (!(await wasUsed(config.dataDir))) {
+      const unusable = await dropForwardedAddresses(unusableAddresses(warnings));
+      if (unusable.length > 0) throw configError(unusable);
+      requireTls(config.tls);
+    }
   }
   if (worker === undefined) return { config, warnings };
   if (config.role !== 'alloc') throw new SeqError('INVALID_ARGUMENT', `${file}: only an AllocSvr has workers`);
   // The supervisor has already logged the warnings.
   return { config: workerConfig(config, worker), warnings: [] };
+}
+
+/** Drops the address warnings that a probe disproves: a container port or proxy may forward to the listen address. */
+async function dropForwardedAddresses(warnings: readonly ConfigWarning[]): Promise<readonly ConfigWarning[]> {
+  const remaining: ConfigWarning[] = [];
+  for (const warning of warnings)
+    if (warning.way === undefined || !(await isForwardedTo(warning.way.address, warning.way.listen))) remaining.push(warning);
+  return remaining;
 }
 
 function warnOfUntestedGrpc(log: NodeLog): void {

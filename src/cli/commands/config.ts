@@ -6,6 +6,7 @@ import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig, configError } from '../../config/config.js';
 import { type ConfigProblem, formatProblem } from '../../config/document.js';
 import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.js';
+import { unusableAddresses } from '../../config/warnings.js';
 import { EXIT } from '../../daemon/exit.js';
 import { parseName } from '../../model/ids.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
@@ -240,8 +241,9 @@ function checkFile(file: string, isStrict: boolean): CheckedFile {
     };
   }
   const { config, problems, warnings } = examineConfig(text, file);
-  if (isStrict && warnings.length > 0) return { file, config: undefined, problems: [...problems, ...warnings], warnings: [] };
-  return { file, config, problems, warnings };
+  const rejected = isStrict ? warnings : unusableAddresses(warnings);
+  const others = warnings.filter((warning) => !rejected.includes(warning));
+  return { file, config: rejected.length > 0 ? undefined : config, problems: [...problems, ...rejected], warnings: others };
 }
 
 /** The log level is a setting of the process, although the config file has no key for it. */

@@ -169,7 +169,7 @@ function readConfig(file: string): { readonly config: NodeConfig | undefined; re
         check,
         verdict: 'warn',
         what: formatProblem(warning),
-        todo: 'correct it, or the node uses the value as written',
+        todo: warning.isUnusable ? 'correct it: a new store refuses to start' : 'correct it, or the node uses the value as written',
       }),
     );
     if (config !== undefined && doubtful.length > 0) return { config, findings: doubtful };

@@ -5,6 +5,7 @@ import { type Clock, systemClock } from '../../base/clock.js';
 import { optional, SeqError, show } from '../../base/errors.js';
 import { type Random, systemRandom } from '../../base/random.js';
 import { examineConfig, configError, parseConfig, type StoreConfig } from '../../config/config.js';
+import { unusableAddresses } from '../../config/warnings.js';
 import { type ConfigKey, keysOf } from '../../config/keys.js';
 import { CONFIG_SCHEMAS } from '../../config/schema.js';
 import type { TlsFiles } from '../../config/tls.js';
@@ -259,8 +260,9 @@ export function initFiles(options: InitOptions): InitFile[] {
 
 /** Throws INVALID_ARGUMENT if `seqsvr config check` would reject the file. */
 function requireValid({ name, text }: Pick<InitFile, 'name' | 'text'>): void {
-  const { problems } = examineConfig(text, `${name}.yaml`);
-  if (problems.length > 0) throw configError(problems);
+  const { problems, warnings } = examineConfig(text, `${name}.yaml`);
+  const errors = [...problems, ...unusableAddresses(warnings)];
+  if (errors.length > 0) throw configError(errors);
 }
 
 function peerAddressFor(address: string): string {

@@ -4,7 +4,7 @@ import { systemClock } from '../../base/clock.js';
 import { formatAge } from '../../base/duration.js';
 import { SeqError, show } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
-import { loadConfig, type StoreConfig } from '../../config/config.js';
+import { loadNewConfig, type StoreConfig } from '../../config/config.js';
 import { EXIT, RefusedError } from '../../daemon/exit.js';
 import { isSameGeometry, showGeometry } from '../../model/geometry.js';
 import { parseName, toUid } from '../../model/ids.js';
@@ -122,7 +122,7 @@ function parseBump(text: string): bigint {
 }
 
 function loadBootstrapConfig(file: string, { output }: Streams): StoreConfig {
-  const config = loadConfig(file, (line) => output.talk(line));
+  const config = loadNewConfig(file, (line) => output.talk(line));
   if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} is the config of an AllocSvr: only stores have data to restore`);
   if (config.join)
     throw new SeqError(

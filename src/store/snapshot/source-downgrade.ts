@@ -1,5 +1,6 @@
 import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { setMapToWire } from '../../rpc/codec/model.js';
+import type { SetMap } from '../../rpc/gen/seqsvr/v1/common.js';
 import { ClusterRecord, LevelRecord, StateSnapshot } from '../../rpc/gen/seqsvr/v1/log.js';
 import { type Cluster, LEVEL_KEY } from '../state/state.js';
 
@@ -23,9 +24,17 @@ export function downgradeSnapshot(
   const sets = map.version === 0 ? undefined : setMapToWire({ version: map.version, home: map.home, sets: entries });
   const records = StateSnapshot.decode(data).records.flatMap(({ key, value }) => {
     if (key === LEVEL_KEY) return level === 0 ? [] : [{ key, value: Buffer.from(LevelRecord.encode({ level }).finish()) }];
-    if (key === 'cluster') return [{ key, value: Buffer.from(ClusterRecord.encode({ ...ClusterRecord.decode(value), sets }).finish()) }];
+    if (key === 'cluster') return [{ key, value: downgradeCluster(value, sets) }];
     const isKept = key === 'lineage' ? state.lineage.length > 0 : UNCHANGED_KINDS.has(key.split('/')[0] ?? '');
     return isKept ? [{ key, value }] : [];
   });
   return { data: StateSnapshot.encode({ records }).finish(), level };
+}
+
+/** Keeps only the fields that 0.2.0 knows. */
+function downgradeCluster(value: Uint8Array, sets: SetMap | undefined): Buffer {
+  const { clusterId, routingVersion, geometry, lease, raiseBy, policy, auditCount, leaseNumber, keySlots, writeTimeoutMs } =
+    ClusterRecord.decode(value);
+  const known = { clusterId, routingVersion, geometry, lease, raiseBy, policy, sets, auditCount, leaseNumber, keySlots, writeTimeoutMs };
+  return Buffer.from(ClusterRecord.encode({ ...ClusterRecord.decode(new Uint8Array()), ...known }).finish());
 }

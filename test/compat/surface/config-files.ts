@@ -65,7 +65,7 @@ const DOUBTFUL: Readonly<Record<string, readonly string[]>> = {
   'whole number': ['10.000', '1e1', '0x10'],
   duration: ['10.000s', '0.5s', '10'],
   path: ['~/data', '$HOME/data', "'${DATA}'", "'<path>'", "'C:\\data'", "'a: [::1]:70 b'"],
-  'host:port': ["'$HOST:7000'", '10.0.0.256:7000', 'a/b:7000', 'localhost:7000', "'[::1]:7000'", "'*:7000'"],
+  'host:port': ['localhost:7000', "'[::1]:7000'", "'*:7000'"],
 };
 
 /** The text of the config once for each top-level key and each doubtful value of its type. */

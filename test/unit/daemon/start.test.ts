@@ -53,6 +53,13 @@ describe('seqsvr start with config warnings', () => {
     return exit;
   }
 
+  it('refuses to start a new store with an address that cannot work', async () => {
+    const { child, said } = await start(storeText('b', "adminListen: '$HOST:7171'\ninsecure: true\n"));
+    expect(await ended(child)).to.equal(2);
+    expect(said).to.include('node.yaml:9: adminListen: is used literally');
+    expect(existsSync(join(folder, 'b'))).to.equal(false);
+  });
+
   it('starts a new store with the values as written, and logs each warning', async () => {
     const { child, log, said } = await start(storeText('~/a', 'drift: 0.01\nkeepLogEntries: 10.000\n'));
     expect(log.at(-1)?.['event'], said).to.equal('processReady');

@@ -58,6 +58,12 @@ describe('config files', () => {
     expect(strict.said.talk).to.include(`${path}:5: dataDir:`);
   });
 
+  it('rejects an address that cannot work', () => {
+    const { said, output } = heard();
+    expect(configCheck({ path: write('address.conf', `${ALLOC}advertise: $HOST:3\n`), output: 'table' }, output)).to.equal(2);
+    expect(said.talk).to.include('advertise: is used literally').and.not.to.include('warning');
+  });
+
   it('says of a file that is not there that it cannot be read', () => {
     const nowhere = heard();
     expect(configCheck({ path: join(folder, 'no.yaml'), output: 'table' }, nowhere.output)).to.equal(2);

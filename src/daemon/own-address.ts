@@ -1,0 +1,50 @@
+import { connect, createServer, type Socket } from 'node:net';
+import { type Clock, systemClock } from '../base/clock.js';
+import { systemRandom } from '../base/random.js';
+import { splitAddress } from '../model/address.js';
+
+/** How long the probe may take. */
+const PROBE_LIMIT_MS = 1_000;
+
+/**
+ * Whether a connection to `address` arrives at `listen` on this machine, for example through a container port, load
+ * balancer or proxy. The probe briefly listens there itself. It also returns true if it cannot listen, so that the real
+ * server reports that error.
+ */
+export async function isForwardedTo(address: string, listen: string, clock: Clock = systemClock): Promise<boolean> {
+  const nonce = Buffer.from(systemRandom.id128());
+  const sockets = new Set<Socket>();
+  const track = (socket: Socket): Socket => {
+    sockets.add(socket);
+    return socket.on('error', () => socket.destroy());
+  };
+  const server = createServer();
+  const isReached = await new Promise<boolean>((resolve) => {
+    const cancel = clock.after(PROBE_LIMIT_MS, () => resolve(false));
+    const settle = (found: boolean): void => {
+      cancel();
+      resolve(found);
+    };
+    server.once('error', () => settle(true));
+    server.on('connection', (socket) => {
+      let received = Buffer.alloc(0);
+      track(socket).on('data', (chunk: Buffer) => {
+        received = Buffer.concat([received, chunk]);
+        if (received.equals(nonce)) settle(true);
+        else if (received.length >= nonce.length) socket.destroy();
+      });
+    });
+    server.listen(socketOptions(listen), () => {
+      const socket = track(connect(socketOptions(address), () => socket.write(nonce)));
+      socket.once('close', () => settle(false));
+    });
+  });
+  for (const socket of sockets) socket.destroy();
+  if (server.listening) await new Promise<void>((resolve) => void server.close(() => resolve()));
+  return isReached;
+}
+
+function socketOptions(address: string): { readonly host: string; readonly port: number } {
+  const { host, port } = splitAddress(address);
+  return { host: host.replace(/^\[|\]$/g, ''), port };
+}
