@@ -26,6 +26,7 @@ const TASKS = {
   'bench:keys': () => runHere(built('bench/keys')),
   readers: () => runHere(built('jepsen/readers/main')),
   scale: () => runHere(built('scale/main')),
+  'scale:sets': () => runHere(built('scale/two-sets')),
   jepsen: () => runHere(built('jepsen/main')),
   compat: () => runHere(built('compat/main')),
   mutants: () => runHere(built('mutants/main')),

@@ -45,7 +45,7 @@ export function exportedTypes(dist: string, entry: string): string[] {
   const text = withoutComments(readFileSync(join(dist, `${entry}.d.ts`), 'utf8'));
   const listed = [...text.matchAll(/^export (?:type )?\{(.*?)\}/gms)].flatMap(([, names = '']) => names.split(','));
   const declared = [...text.matchAll(/^export (?:declare )?(?:type|interface|class) (\w+)/gm)].map(([, name = '']) => name);
-  return [...listed.map((name) => name.trim().replace(/^type /, '')), ...declared];
+  return [...listed.map((name) => name.trim().replace(/^type /, '')), ...declared].filter((name) => name !== '');
 }
 
 function edited(text: string, { file, from, to }: Edit): string {

@@ -1,0 +1,101 @@
+import { messageOf } from '../../src/base/errors.js';
+import type { SeqClient, SeqError } from '../../src/client/client.js';
+import { pause } from '../jepsen/until.js';
+
+/** Counters in one `nextMany`. */
+const BATCH = 1_000;
+/** Batches in flight during a full sweep. */
+const LANES = 3;
+
+/** What went wrong on some counters, and how many calls were made on them. */
+export class Tally {
+  calls = 0;
+  failed = 0;
+  jumps = 0;
+  /** Numbers that were handed out twice. In a population: any number at or below the counter's previous one. */
+  repeats = 0;
+  /** Violations of order and of `current` that the history checker found. */
+  disorders = 0;
+  longestMs = 0;
+  /** The first finding of each kind. */
+  readonly examples = new Map<string, string>();
+
+  count(kind: 'failed' | 'jumps' | 'repeats' | 'disorders', example: () => string): void {
+    this[kind] += 1;
+    if (!this.examples.has(kind)) this.examples.set(kind, example());
+  }
+}
+
+export interface PopulationOptions<Id> {
+  readonly size: number;
+  /** The uid or key at an index. Different indexes give different ones. */
+  readonly idAt: (index: number) => Id;
+  readonly nextMany: (ids: readonly Id[]) => ReturnType<SeqClient['nextMany']>;
+  /** Whether the key at an index shares its slot with another key. Its numbers then have gaps without any jump. */
+  readonly isShared?: (index: number) => boolean;
+}
+
+/**
+ * Millions of counters that nobody else calls, each with at most one call in flight. A history of them would not fit in
+ * memory, and need not: each answer is compared with the counter's previous one.
+ */
+export class Population<Id extends bigint | string> {
+  readonly #options: PopulationOptions<Id>;
+  readonly #last: BigUint64Array;
+  /** Where the background load continues. */
+  #cursor = 0;
+
+  constructor(options: PopulationOptions<Id>) {
+    this.#options = options;
+    this.#last = new BigUint64Array(options.size);
+  }
+
+  /** Takes one number from each of the first `share` of the counters, as fast as the cluster answers. */
+  async sweep(tally: Tally, share = 1): Promise<void> {
+    const end = Math.ceil(this.#options.size * share);
+    let next = 0;
+    const lane = async (): Promise<void> => {
+      while (next < end) {
+        const from = next;
+        next = Math.min(end, from + BATCH);
+        await this.#call(from, next, tally);
+      }
+    };
+    await Promise.all(Array.from({ length: LANES }, lane));
+  }
+
+  /** Takes up to `perSecond` numbers a second, from one counter after another, until `signal` aborts. */
+  async load(tally: Tally, { perSecond, signal }: { readonly perSecond: number; readonly signal: AbortSignal }): Promise<void> {
+    while (!signal.aborted) {
+      const [from, to] = [this.#cursor, Math.min(this.#options.size, this.#cursor + BATCH)];
+      this.#cursor = to % this.#options.size;
+      await Promise.all([this.#call(from, to, tally), pause(((to - from) / perSecond) * 1_000)]);
+    }
+  }
+
+  async #call(from: number, to: number, tally: Tally): Promise<void> {
+    const { idAt, nextMany, isShared } = this.#options;
+    const ids = Array.from({ length: to - from }, (_, at) => idAt(from + at));
+    const startMs = performance.now();
+    const answers = await nextMany(ids).catch((error: SeqError) => ids.map(() => error));
+    tally.longestMs = Math.max(tally.longestMs, performance.now() - startMs);
+    tally.calls += ids.length;
+    for (const [at, answer] of answers.entries()) {
+      if (typeof answer !== 'bigint') {
+        tally.count('failed', () => `${ids[at]}: ${messageOf(answer)}`);
+        continue;
+      }
+      const last = this.#last[from + at]!;
+      if (answer <= last) tally.count('repeats', () => `${ids[at]} got ${answer} after ${last}`);
+      else if (answer > last + 1n && isShared?.(from + at) !== true) tally.count('jumps', () => `${ids[at]} went from ${last} to ${answer}`);
+      if (answer > last) this.#last[from + at] = answer;
+    }
+  }
+}
+
+/** A permutation of the 32-bit numbers (the finaliser of MurmurHash3), so uids look random and never coincide. */
+export function scatter(index: number): number {
+  const once = Math.imul(index ^ (index >>> 16), 0x85ebca6b);
+  const twice = Math.imul(once ^ (once >>> 13), 0xc2b2ae35);
+  return (twice ^ (twice >>> 16)) >>> 0;
+}
