@@ -93,9 +93,8 @@ export class Population<Id extends bigint | string> {
   }
 }
 
-/** A permutation of the 32-bit numbers (the finaliser of MurmurHash3), so uids look random and never coincide. */
-export function scatter(index: number): number {
-  const once = Math.imul(index ^ (index >>> 16), 0x85ebca6b);
-  const twice = Math.imul(once ^ (once >>> 13), 0xc2b2ae35);
-  return (twice ^ (twice >>> 16)) >>> 0;
+/** A permutation of the numbers below 2^`bits`, after the finaliser of MurmurHash3. Uids thus look random and never coincide. */
+export function scatter(index: number, bits: number): number {
+  const mix = (value: number, factor: number): number => (Math.imul(value ^ (value >>> (bits >> 1)), factor) >>> 0) % 2 ** bits;
+  return mix(mix(mix(index, 0x85ebca6b), 0xc2b2ae35), 1);
 }

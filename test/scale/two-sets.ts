@@ -22,8 +22,6 @@ const SETS = ['home', 'second'] as const;
 type SetName = (typeof SETS)[number];
 type BySet<Value> = Readonly<Record<SetName, Value>>;
 
-const UIDS_PER_SET = 2n ** 32n;
-const FIRST_UID: BySet<bigint> = { home: 0n, second: UIDS_PER_SET };
 /** Counters that two clients call at once, for the history checker: so many uids of each set, and up to so many keys. */
 const HOT_COUNT = 50;
 /** This share of the counters starts one ahead. If all were equal, a section that fell back to its maximum would show no jump. */
@@ -38,17 +36,24 @@ const args = await yargs(process.argv.slice(2))
   .usage('Loads two sets with default settings through a rolling restart, a kill -9 and the restore of one set. Exits with 1 if a promise broke.')
   .option('uids', { type: 'number', default: 10_000_000, describe: 'Random uids, half of them in each set' })
   .option('keys', { type: 'number', default: 1_000_000, describe: 'Keys, which the home set serves' })
+  .option('bits', { type: 'number', default: 32, describe: 'Each set has 2^bits uids. 32 is the default geometry; 24 gives 168 sections' })
   .option('rate', { type: 'number', default: 30_000, describe: 'Numbers a second during the steps' })
-  .option('restore', { choices: SETS, default: 'second' as SetName, describe: 'The set that is lost and restored' })
+  .option('restore', { choices: SETS, default: SETS[1], describe: 'The set that is lost and restored' })
   .check(
     ({ uids, keys, rate }) =>
       [uids / 2, keys, rate].every((value) => Number.isSafeInteger(value) && value > 0) ||
       '--uids, --keys and --rate must be whole numbers above 0, and --uids even',
   )
+  .check(
+    ({ bits, uids }) =>
+      (Number.isInteger(bits) && bits <= 32 && uids / 2 + HOT_COUNT <= 2 ** bits) || '--bits must be at most 32, and leave room for the uids',
+  )
   .strict()
   .version(false)
   .parse();
 
+const UIDS_PER_SET = 2n ** BigInt(args.bits);
+const FIRST_UID: BySet<bigint> = { home: 0n, second: UIDS_PER_SET };
 const history = new History();
 const clusters: TestCluster[] = [];
 const misses: string[] = [];
@@ -58,9 +63,9 @@ try {
   await run();
   hasPassed = misses.length === 0;
 } finally {
+  for (const miss of misses) console.log(`MISS  ${miss}`);
   for (const cluster of clusters) await cluster.dispose({ keep: !hasPassed });
 }
-for (const miss of misses) console.log(`MISS  ${miss}`);
 console.log(`${hasPassed ? 'PASS' : 'FAIL'} after ${secondsSince(startMs)} s`);
 process.exit(hasPassed ? 0 : 1);
 
@@ -78,8 +83,7 @@ interface Step {
 }
 
 async function run(): Promise<void> {
-  const second = { geometry: { firstUid: String(FIRST_UID.second), lastUid: String(FIRST_UID.second + UIDS_PER_SET - 1n) }, keySlots: 0 };
-  const sets = { home: await startSet({}), second: await startSet(second) };
+  const sets = { home: await startSet('home'), second: await startSet('second') };
   await link(sets);
   const { endpoints } = sets.home.cluster;
   await using client = await SeqClient.connect({ endpoints });
@@ -101,12 +105,16 @@ async function run(): Promise<void> {
   } finally {
     await job.hot.stop();
   }
+  const retries = client.metrics().retries.map(({ reason, count }) => `${reason} ${shown(count)}`);
+  console.log(`\nRetries: ${retries.join(', ') || 'none'}. A retry after a lost or late reply can skip a number, which counts as a jump.`);
   console.log(
-    `\nThe history checker saw ${shown(history.operations.length)} of the calls. Memory is the RSS of the set's largest node after the step.`,
+    `The history checker saw ${shown(history.operations.length)} of the calls. Memory is the RSS of the set's largest node after the step.`,
   );
 }
 
-async function startSet(storeConfig: Readonly<Record<string, unknown>>): Promise<Roll> {
+async function startSet(set: SetName): Promise<Roll> {
+  const geometry = { firstUid: String(FIRST_UID[set]), lastUid: String(FIRST_UID[set] + UIDS_PER_SET - 1n) };
+  const storeConfig = set === 'home' ? { geometry } : { geometry, keySlots: 0 };
   const cluster = await TestCluster.start({ allocs: 2, storeConfig });
   clusters.push(cluster);
   return { cluster, program: PROGRAM };
@@ -118,7 +126,7 @@ async function link({ home, second }: BySet<Roll>): Promise<void> {
 
 async function startJob(sets: BySet<Roll>, client: SeqClient): Promise<Job> {
   const size = args.uids / 2;
-  const uidAt = (set: SetName, index: number): bigint => FIRST_UID[set] + BigInt(scatter(index));
+  const uidAt = (set: SetName, index: number): bigint => FIRST_UID[set] + BigInt(scatter(index, args.bits));
   const keyAt = (index: number): string => `user/${index}`;
   const slotOf = await keyHashOf(sets.home.cluster);
   const hotKeys = keysAsUids(HOT_COUNT);
