@@ -30,3 +30,5 @@ export const LOADS_MAX = 1_000;
 export const RELEASES_PER_REQUEST_MAX = 50_000;
 /** Maximum size of a response. */
 export const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
+/** The sections of one block, the unit in which a store sends changed windows. It is part of the protocol. */
+export const SECTIONS_PER_WINDOW_BLOCK = 256;

@@ -135,7 +135,7 @@ export class StoreServer {
     const { clock, observe, onFatal, wire = grpcTransport, peerWire = wire } = options;
     const node = new StoreNode({ ...options, wire: peerWire, identity, opened });
     const { authority, placement } = options.makeArbiter(node);
-    const watchers = new Watchers({ assignmentOf: (caller) => assignmentOf(node, caller), version: () => node.state.version });
+    const watchers = new Watchers({ assignmentOf: (caller, query) => assignmentOf(node, caller, query), version: () => node.state.version });
     const health = new Health(['seqsvr.v1.StoreService', 'seqsvr.v1.RouteService', 'seqsvr.v1.AdminService']);
     node.listen(leadershipListener({ node, authority, watchers, health }));
     const routes = recordRoutes(node, clock);

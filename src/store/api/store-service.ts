@@ -6,6 +6,7 @@ import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
 import { TableHistory } from '../../model/routing-delta.js';
 import { isNewer } from '../../model/version.js';
+import type { WindowRange } from '../../model/window.js';
 import {
   callerFromWire,
   callerVersionFromWire,
@@ -44,9 +45,11 @@ import {
   StoreServiceService,
   type WatchRequest,
   type WatchResponse,
+  type WindowPage,
+  type WindowQuery,
 } from '../../rpc/gen/seqsvr/v1/store.js';
-import { LOADS_MAX, RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import { misdirected } from '../../rpc/misdirected.js';
+import { LOADS_MAX, RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX, SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
@@ -55,13 +58,15 @@ import type { StoreNode } from '../node.js';
 import type { Caller } from '../state/command.js';
 import { refusalError, refuseSuperseded } from '../state/result.js';
 import type { RaiseOutcome, Result } from '../state/state-machine.js';
-import type { Cluster } from '../state/state.js';
+import type { Cluster, StoreState } from '../state/state.js';
 import type { Watchers } from './watchers.js';
 
 /** The retry hint before the cluster is bootstrapped, about one election. */
 const STARTING_RETRY_AFTER_MS = 200;
 /** The retry hint while the caller's sections are being reassigned, about one commit. */
 const DECIDING_RETRY_AFTER_MS = 50;
+/** A page ends with the block that reaches this many windows. Encoding or decoding it takes about 10 ms. */
+export const WINDOWS_PER_PAGE = 2_048;
 
 /** The API for AllocSvrs, served only by the leader. */
 export function storeService(parts: {
@@ -86,8 +91,10 @@ export function storeService(parts: {
       watch: handlers.serverStream<WatchRequest, WatchResponse>((request, stream) => {
         const caller = callerFromWire(request);
         const seen = callerVersionFromWire(request.routingVersion);
+        // Reject an invalid version here, because a later push has no caller to report it to.
+        callerVersionFromWire(request.windowQuery?.since);
         confirmCurrent(node, caller).then(
-          () => watchers.add(stream, caller, seen),
+          () => watchers.add(stream, caller, seen, request.windowQuery),
           (error: unknown) => handlers.refuse(stream, error),
         );
       }),
@@ -115,17 +122,36 @@ export function storeRouteService(node: StoreNode, handlers: Handlers): Service 
   return { definition: RouteServiceService, implementation: { getRoute } };
 }
 
-/** What an incarnation may serve according to the applied state. */
-export function assignmentOf(node: StoreNode, caller: Caller): Assignment | undefined {
-  const table = node.state.table();
-  if (table === undefined) return undefined;
-  const { sets } = clusterOf(node);
+/** What an incarnation may serve according to the applied state. With a `query`, only one page of its windows. */
+export function assignmentOf({ state }: Pick<StoreNode, 'state'>, caller: Caller, query?: WindowQuery): Assignment | undefined {
+  const [table, sets] = [state.table(), state.cluster?.sets];
+  if (table === undefined || sets === undefined) return undefined;
+  const { windows, page } = query === undefined ? { windows: state.windowsOf(caller), page: undefined } : changedWindowsOf(state, caller, query);
   return {
     routing: tableToWire(table),
-    windows: node.state.windowsOf(caller).map(windowToWire),
-    incoming: node.state.incomingOf(caller).map(incomingToWire),
+    windows: windows.map(windowToWire),
+    page,
+    incoming: state.incomingOf(caller).map(incomingToWire),
     sets: sets.version === 0 ? undefined : setMapToWire(sets),
+    clusterLevel: state.level,
   };
+}
+
+/** Each section in use has a window of its own, so a handoff that resent them all with every batch would be quadratic. */
+function changedWindowsOf(state: StoreState, caller: Caller, query: WindowQuery): { readonly windows: WindowRange[]; readonly page: WindowPage } {
+  const { generation, value } = callerVersionFromWire(query.since);
+  const since = generation === state.version.generation ? query.since : undefined;
+  const windows: WindowRange[] = [];
+  const blocks: number[] = [];
+  for (const block of state.blocksChangedSince(since === undefined ? 0 : value)) {
+    if (block < query.firstBlock) continue;
+    if (windows.length >= WINDOWS_PER_PAGE) return { windows, page: { since, blocks, nextBlock: block } };
+    const firstSection = block * SECTIONS_PER_WINDOW_BLOCK;
+    const sectionCount = Math.min(SECTIONS_PER_WINDOW_BLOCK, state.sections.length - firstSection);
+    windows.push(...state.windowsOf(caller, { firstSection, sectionCount }));
+    blocks.push(block);
+  }
+  return { windows, page: { since, blocks, nextBlock: 0 } };
 }
 
 async function register(node: StoreNode, request: RegisterRequest): Promise<RegisterResponse> {
@@ -164,7 +190,7 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
   authority.recordRenewal(caller.incarnation, loadsOf(request), request.unusedCount);
   const isStale = isNewer(node.state.version, callerVersionFromWire(request.routingVersion));
   const { lease, waitMs } = clusterOf(node);
-  return { lease: leaseTermsToWire(lease, waitMs), assignment: isStale ? assignmentOf(node, caller) : undefined };
+  return { lease: leaseTermsToWire(lease, waitMs), assignment: isStale ? assignmentOf(node, caller, request.windowQuery) : undefined };
 }
 
 async function raise(node: StoreNode, request: RaiseRequest): Promise<RaiseResponse> {
@@ -208,7 +234,7 @@ async function drain(node: StoreNode, authority: LeaseAuthority, clock: Clock, r
   const isAlive = (incarnation: Incarnation): boolean => (authority.heardMsAgo(incarnation) ?? Number.POSITIVE_INFINITY) < leaseMs;
   const successors = node.state.allocs.filter(({ state, incarnation }) => state === 'joined' && isAlive(incarnation));
   // The drain is applied, so this state contains every earlier grant, and no more will follow.
-  return { assignment: assignmentOf(node, caller), successorCount: successors.length };
+  return { assignment: assignmentOf(node, caller, request.windowQuery), successorCount: successors.length };
 }
 
 /**
@@ -248,7 +274,7 @@ async function load(node: StoreNode, request: LoadRequest): Promise<LoadResponse
   node.requireLeading();
   await node.confirmLeadership();
   requireCurrent(node, caller);
-  return { assignment: assignmentOf(node, caller) };
+  return { assignment: assignmentOf(node, caller, request.windowQuery) };
 }
 
 function requireRenewable(authority: LeaseAuthority, caller: Caller): void {

@@ -1,6 +1,7 @@
 import { SeqError } from '../../base/errors.js';
 import { isNewer, type Version } from '../../model/version.js';
-import type { Assignment, WatchResponse } from '../../rpc/gen/seqsvr/v1/store.js';
+import { versionToWire } from '../../rpc/codec/model.js';
+import type { Assignment, WatchResponse, WindowQuery } from '../../rpc/gen/seqsvr/v1/store.js';
 import type { Caller } from '../state/command.js';
 
 /** Maximum AllocSvrs that one leader pushes routing tables to. */
@@ -19,27 +20,31 @@ export interface WatchStream {
 interface Watcher {
   readonly caller: Caller;
   seen: Version;
+  /** `undefined` if the watcher wants all its windows with every table. */
+  query: WindowQuery | undefined;
 }
+
+type AssignmentOf = (caller: Caller, query: WindowQuery | undefined) => Assignment | undefined;
 
 /** Pushes each new routing table to the watching AllocSvrs immediately. A push never extends a lease. */
 export class Watchers {
-  readonly #assignmentOf: (caller: Caller) => Assignment | undefined;
+  readonly #assignmentOf: AssignmentOf;
   readonly #version: () => Version;
   readonly #watchers = new Map<WatchStream, Watcher>();
 
-  constructor(parts: { readonly assignmentOf: (caller: Caller) => Assignment | undefined; readonly version: () => Version }) {
+  constructor(parts: { readonly assignmentOf: AssignmentOf; readonly version: () => Version }) {
     this.#assignmentOf = parts.assignmentOf;
     this.#version = parts.version;
   }
 
   /** Throws RESOURCE_EXHAUSTED if there are too many watchers. */
-  add(stream: WatchStream, caller: Caller, seen: Version): void {
+  add(stream: WatchStream, caller: Caller, seen: Version, query?: WindowQuery): void {
     if (this.#watchers.size >= WATCHERS_MAX) throw new SeqError('RESOURCE_EXHAUSTED', `${WATCHERS_MAX} AllocSvrs are already watching`);
     const forget = (): void => void this.#watchers.delete(stream);
     stream.on('cancelled', forget);
     stream.on('close', forget);
     stream.on('error', forget);
-    const watcher = { caller, seen };
+    const watcher = { caller, seen, query };
     this.#watchers.set(stream, watcher);
     this.#push(stream, watcher);
   }
@@ -67,6 +72,7 @@ export class Watchers {
       return stream.end();
     }
     watcher.seen = version;
-    stream.write({ assignment: this.#assignmentOf(watcher.caller) });
+    stream.write({ assignment: this.#assignmentOf(watcher.caller, watcher.query) });
+    watcher.query &&= { since: versionToWire(version), firstBlock: 0 };
   }
 }

@@ -9,16 +9,22 @@ import type { Founding } from '../../model/identity.js';
 import type { Version } from '../../model/version.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import type { Channel } from '../../rpc/client/channel.js';
-import { versionToWire } from '../../rpc/codec/model.js';
-import { type RegisterResponse, StoreServiceService, type WatchRequest } from '../../rpc/gen/seqsvr/v1/store.js';
+import { leaseTermsFromWire, versionToWire } from '../../rpc/codec/model.js';
+import {
+  type Assignment as WireAssignment,
+  type RegisterResponse,
+  StoreServiceService,
+  type WatchRequest,
+  type WindowQuery,
+} from '../../rpc/gen/seqsvr/v1/store.js';
 import { RAISES_PER_REQUEST_MAX, RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import { misdirected } from '../../rpc/misdirected.js';
 import type { Transport } from '../../rpc/transport.js';
 import type { Caller, RaiseItem, ReleasedRange } from '../state/command.js';
+import { AssignmentCache } from './assignment-cache.js';
 import { CallBudget, callLeader, isRetryable, LeaderFinder, leaderAddressIn, type LeaderSearch, type Send, type StoreCall } from './retry.js';
 import {
   type Assignment,
-  assignmentFromWire,
   type Draining,
   outcomesFromWire,
   type OwnedSection,
@@ -29,7 +35,6 @@ import {
   type ReleaseOutcome,
   releasesToWire,
   type Renewal,
-  renewalFromWire,
   type SectionLoad,
 } from './types.js';
 
@@ -39,6 +44,8 @@ export type { Caller, RaiseItem, ReleasedRange as ReleasedRun } from '../state/c
 
 /** Limits what a dead or paused store costs one attempt, because grpc-js has no connect timeout. */
 const ATTEMPT_TIMEOUT_MS = 250;
+/** Total timeout for one further page of windows. It outlasts an election. */
+const PAGE_TIMEOUT_MS = 3_000;
 
 /** The time limits of one renewal. */
 export interface RenewCall extends StoreCall {
@@ -76,6 +83,7 @@ export class StoreClient {
   readonly #leader: LeaderFinder;
   readonly #search: LeaderSearch;
   readonly #watches: Watches;
+  #cache: { readonly incarnation: string; readonly assignments: AssignmentCache } | undefined;
   /** Store names by address, from the newest routing table. */
   readonly #names = new Map<string, string>();
   /** `undefined` until it is configured or learnt from the first store that replies. */
@@ -157,7 +165,16 @@ export class StoreClient {
   ): Promise<Renewal> {
     const { allocId, incarnation, loads = [], unusedCount = 0n } = args;
     const routingVersion = wireVersion(args.routingVersion);
-    const request = { allocId, incarnation, routingVersion, loads: loads.map((load) => ({ ...load })), unusedCount, knownLevel: NEWEST_LEVEL };
+    const cache = this.#cacheOf(args);
+    const request = {
+      allocId,
+      incarnation,
+      routingVersion,
+      loads: loads.map((load) => ({ ...load })),
+      unusedCount,
+      knownLevel: NEWEST_LEVEL,
+      windowQuery: cache.query,
+    };
     const address = this.#leader.target;
     const sentAtMs = this.#clock.nowMs();
     let hasMovedOn = false;
@@ -168,9 +185,10 @@ export class StoreClient {
     try {
       const response = await this.#pool.to(address).call(StoreServiceService.renew, request, call);
       this.#confirm(address);
-      const renewal = renewalFromWire(response);
-      this.#learnStores(renewal.assignment);
-      return renewal;
+      // The leader has answered, however long the remaining pages take.
+      cancelMoveOn();
+      const lease = leaseTermsFromWire(response.lease);
+      return { lease, assignment: response.assignment && this.#learnStores(await cache.complete(response.assignment)) };
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;
       // The timer has already recorded the silence, and another call may have reached this StoreSvr since.
@@ -208,9 +226,10 @@ export class StoreClient {
 
   /** Marks the caller as draining, so it gets no more sections. Returns what it still owns; call again to poll. */
   async drain({ allocId, incarnation }: Caller, call: StoreCall): Promise<Draining> {
-    const request = { allocId, incarnation };
+    const cache = this.#cacheOf({ allocId, incarnation });
+    const request = { allocId, incarnation, windowQuery: cache.query };
     const response = await this.#retry('drain', (channel, options) => channel.call(StoreServiceService.drain, request, options), call);
-    return { assignment: this.#learnStores(assignmentFromWire(response.assignment)), successorCount: response.successorCount };
+    return { assignment: this.#learnStores(await cache.complete(response.assignment)), successorCount: response.successorCount };
   }
 
   /**
@@ -238,18 +257,18 @@ export class StoreClient {
   }
 
   /** The newest table and the caller's windows, confirmed by a quorum. */
-  async load({ allocId, incarnation }: Caller, call: StoreCall): Promise<Assignment> {
-    const request = { allocId, incarnation };
-    const response = await this.#retry('load', (channel, options) => channel.call(StoreServiceService.load, request, options), call);
-    return this.#learnStores(assignmentFromWire(response.assignment));
+  async load(caller: Caller, call: StoreCall): Promise<Assignment> {
+    const cache = this.#cacheOf(caller);
+    return this.#learnStores(await cache.complete(await this.#loadPage(caller, cache.query, call)));
   }
 
   /** Opens a stream of routing tables from the presumed leader. The returned function cancels it without `onEnd`. */
   watch(args: Caller & { readonly routingVersion: Version | undefined }, handlers: WatchHandlers): () => void {
     const { allocId, incarnation } = args;
-    const request = { allocId, incarnation, routingVersion: wireVersion(args.routingVersion) };
+    const cache = this.#cacheOf(args);
+    const request = { allocId, incarnation, routingVersion: wireVersion(args.routingVersion), windowQuery: cache.query };
     const onAssignment = (assignment: Assignment): void => handlers.onAssignment(this.#learnStores(assignment));
-    return this.#watches.open(this.#pool.to(this.#leader.target), request, { onAssignment, onEnd: (error) => handlers.onEnd(error) });
+    return this.#watches.open(this.#pool.to(this.#leader.target), request, cache, { onAssignment, onEnd: (error) => handlers.onEnd(error) });
   }
 
   get underWay(): UnderWay {
@@ -260,6 +279,19 @@ export class StoreClient {
   close(): void {
     this.#watches.close();
     this.#pool.close();
+  }
+
+  /** Windows belong to one incarnation. An AllocSvr has only one, so one cache suffices. */
+  #cacheOf({ allocId, incarnation }: Caller): AssignmentCache {
+    const load = (query: WindowQuery) => this.#loadPage({ allocId, incarnation }, query, { timeoutMs: PAGE_TIMEOUT_MS });
+    if (this.#cache?.incarnation !== incarnation) this.#cache = { incarnation, assignments: new AssignmentCache(load) };
+    return this.#cache.assignments;
+  }
+
+  async #loadPage({ allocId, incarnation }: Caller, windowQuery: WindowQuery, call: StoreCall): Promise<WireAssignment | undefined> {
+    const request = { allocId, incarnation, windowQuery };
+    const response = await this.#retry('load', (channel, options) => channel.call(StoreServiceService.load, request, options), call);
+    return response.assignment;
   }
 
   #retry<Response>(what: string, send: Send<Response>, call: StoreCall): Promise<Response> {
@@ -334,7 +366,7 @@ class Watches {
   }
 
   /** The returned function cancels the watch without calling `onEnd`. */
-  open(channel: Channel, request: WatchRequest, handlers: WatchHandlers): () => void {
+  open(channel: Channel, request: WatchRequest, cache: AssignmentCache, handlers: WatchHandlers): () => void {
     const stream = channel.serverStream(StoreServiceService.watch, request);
     const { address } = channel;
     const watch: Watch = {
@@ -347,11 +379,13 @@ class Watches {
       },
     };
     this.#open.add(watch);
-    stream.on('data', (response) => {
-      if (!this.#open.has(watch)) return;
-      const assignment = parse(() => assignmentFromWire(response.assignment));
+    const receive = async (reply: WireAssignment | undefined): Promise<void> => {
+      const assignment = await parse(() => cache.complete(reply));
       if (assignment instanceof SeqError) watch.end(assignment);
-      else handlers.onAssignment(assignment);
+      else if (this.#open.has(watch)) handlers.onAssignment(assignment);
+    };
+    stream.on('data', (response) => {
+      if (this.#open.has(watch)) void receive(response.assignment);
     });
     // A cancelled stream still emits 'error'; with no listener that would end the process.
     stream.on('error', (error) => watch.end(channel.errorOf(error as Parameters<Channel['errorOf']>[0])));
@@ -373,9 +407,9 @@ class Watches {
   }
 }
 
-function parse<Value>(read: () => Value): Value | SeqError {
+async function parse<Value>(read: () => Value | Promise<Value>): Promise<Value | SeqError> {
   try {
-    return read();
+    return await read();
   } catch (error) {
     if (error instanceof SeqError) return error;
     throw error;

@@ -1,4 +1,4 @@
-import { SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
 import type { Geometry } from '../../model/geometry.js';
 import type { Epoch, SectionId, Seq } from '../../model/ids.js';
 import type { LeaseTerms } from '../../model/lease.js';
@@ -36,6 +36,8 @@ export interface Assignment {
   /** Sections with a planned move to the incarnation, in section order. */
   readonly incoming: readonly IncomingRange[];
   readonly sets: SetMap;
+  /** The cluster level. Absent if the store does not report it. */
+  readonly level?: number;
 }
 
 export interface Renewal {
@@ -78,11 +80,6 @@ export function registrationFromWire(response: wire.RegisterResponse): Registrat
   return { clusterId, geometry: geometryFromWire(response.geometry), raiseBy: seqFromWire(raiseBy), lease: leaseTermsFromWire(response.lease) };
 }
 
-export function renewalFromWire(response: wire.RenewResponse): Renewal {
-  const lease = leaseTermsFromWire(response.lease);
-  return { lease, assignment: response.assignment === undefined ? undefined : assignmentFromWire(response.assignment) };
-}
-
 export function assignmentFromWire(assignment: wire.Assignment | undefined): Assignment {
   if (assignment?.routing === undefined) throw new SeqError('PROTOCOL', 'an assignment without a routing table');
   const table = tableFromWire(assignment.routing);
@@ -91,6 +88,7 @@ export function assignmentFromWire(assignment: wire.Assignment | undefined): Ass
     windows: assignment.windows.map((range) => windowFromWire(range, table)),
     incoming: assignment.incoming.map((range) => incomingFromWire(range, table)),
     sets: assignment.sets === undefined ? NO_SETS : setMapFromWire(assignment.sets),
+    ...optional('level', assignment.clusterLevel),
   };
 }
 

@@ -1,6 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model/ids.js';
 import { type Handoff, isSameHandoff } from '../../model/window.js';
+import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
 import type { Caller } from './command.js';
 
 /** An immutable value, shared by neighbouring sections with the same history. Invariant: base <= maxSeq. */
@@ -43,13 +44,18 @@ export interface UniformRange extends RangeBounds {
 const WORD_BITS = 32;
 
 /**
- * The sections of a set, with a bitmap of the boundaries between unequal neighbours. Unused sections form a few long
- * ranges. A query finds them in the bitmap without reading the sections, so its cost follows the sections in use.
+ * The sections of a set, indexed so that a query need not read them all. Unused sections form a few long ranges, and
+ * sections in use still share their placement with their neighbours.
  */
 export class SectionTable {
   readonly #values: Section[] = [];
-  /** Bit n is set if section n differs from section n - 1. */
-  #boundaries = new Int32Array(0);
+  readonly #valueBoundaries = new Boundaries(this.#values, isSameSection);
+  readonly #placementBoundaries = new Boundaries(this.#values, isSamePlacement);
+  /**
+   * For each window block, the routing version that was current at its last change. It is not replicated. A store that
+   * loads its state counts every block as changed, which only makes it send more.
+   */
+  readonly #changedAt: number[] = [];
 
   constructor(sectionCount: number) {
     this.growTo(sectionCount);
@@ -63,10 +69,9 @@ export class SectionTable {
     this.#values.length = sectionCount;
     // oxlint-disable-next-line unicorn/no-array-fill-with-reference-type -- Sections are immutable, and equal ones share one object.
     this.#values.fill(UNTOUCHED, known);
-    const boundaries = new Int32Array(Math.ceil(sectionCount / WORD_BITS));
-    boundaries.set(this.#boundaries);
-    this.#boundaries = boundaries;
-    this.#updateBoundary(known);
+    this.#valueBoundaries.grown(known);
+    this.#placementBoundaries.grown(known);
+    while (this.#changedAt.length * SECTIONS_PER_WINDOW_BLOCK < sectionCount) this.#changedAt.push(0);
   }
 
   get values(): readonly Section[] {
@@ -78,23 +83,72 @@ export class SectionTable {
     return firstSection >= 0 && sectionCount >= 1 && firstSection + sectionCount <= this.#values.length;
   }
 
-  fill(range: RangeBounds, value: Section): void {
+  /** `versionValue` is the routing version BEFORE the change. */
+  fill(range: RangeBounds, value: Section, versionValue = 0): void {
     assert(this.contains(range), 'the sections lie within the set');
     assert(value.base <= value.maxSeq, 'base <= maxSeq');
-    const end = range.firstSection + range.sectionCount;
-    this.#values.fill(value, range.firstSection, end);
-    // Only the two ends can become boundaries, and the old boundaries between them disappear.
-    for (let section = range.firstSection; section < end; section = this.#nextBoundary(section, end)) this.#updateBoundary(section);
-    if (end < this.#values.length) this.#updateBoundary(end);
+    const { firstSection, sectionCount } = range;
+    const end = firstSection + sectionCount;
+    // The owner learns of a raise from its reply, so a raise does not count as a change of its window.
+    const isRaise = sectionCount === 1 && isSameGrant(this.#values[firstSection] ?? UNTOUCHED, value);
+    this.#values.fill(value, firstSection, end);
+    this.#valueBoundaries.filled(firstSection, end);
+    if (isRaise) return;
+    this.#placementBoundaries.filled(firstSection, end);
+    this.#changedAt.fill(versionValue, Math.floor(firstSection / SECTIONS_PER_WINDOW_BLOCK), Math.ceil(end / SECTIONS_PER_WINDOW_BLOCK));
+  }
+
+  /** Counts every block as changed after the given routing version. */
+  markAllChanged(versionValue: number): void {
+    this.#changedAt.fill(versionValue);
+  }
+
+  /** The window blocks that may differ from those of the given routing version, in order. 0 selects all. */
+  blocksChangedSince(versionValue: number): number[] {
+    return [...this.#changedAt.keys()].filter((block) => (this.#changedAt[block] ?? 0) >= versionValue);
   }
 
   /** Splits a range, by default the whole set, at its boundaries. Returns nothing unless the set contains the range. */
   ranges(within: RangeBounds = { firstSection: 0, sectionCount: this.#values.length }): UniformRange[] {
-    if (!this.contains(within)) return [];
+    return this.contains(within) ? this.#valueBoundaries.split(within) : [];
+  }
+
+  /** Splits the set wherever the placement changes. Each `value` is the first section of its range. */
+  placementRanges(): UniformRange[] {
+    return this.#placementBoundaries.split({ firstSection: 0, sectionCount: this.#values.length });
+  }
+}
+
+/** A bitmap in which bit n is set unless section n is like section n - 1. */
+class Boundaries {
+  readonly #values: readonly Section[];
+  readonly #isAlike: (one: Section, other: Section) => boolean;
+  #words = new Int32Array(0);
+
+  constructor(values: readonly Section[], isAlike: (one: Section, other: Section) => boolean) {
+    this.#values = values;
+    this.#isAlike = isAlike;
+  }
+
+  /** Call after equal sections were appended at `first`. */
+  grown(first: number): void {
+    const words = new Int32Array(Math.ceil(this.#values.length / WORD_BITS));
+    words.set(this.#words);
+    this.#words = words;
+    this.#update(first);
+  }
+
+  /** Call after [first, end) got one value. Only the two ends can become boundaries; those in between disappear. */
+  filled(first: number, end: number): void {
+    for (let section = first; section < end; section = this.#next(section, end)) this.#update(section);
+    this.#update(end);
+  }
+
+  split(within: RangeBounds): UniformRange[] {
     const ranges: UniformRange[] = [];
     const end = within.firstSection + within.sectionCount;
     for (let firstSection = within.firstSection; firstSection < end; ) {
-      const next = this.#nextBoundary(firstSection, end);
+      const next = this.#next(firstSection, end);
       ranges.push({ firstSection, sectionCount: next - firstSection, value: this.#values[firstSection] ?? UNTOUCHED });
       firstSection = next;
     }
@@ -102,35 +156,43 @@ export class SectionTable {
   }
 
   /** Returns the first boundary in (after, end), or `end` if there is none. */
-  #nextBoundary(after: number, end: number): number {
+  #next(after: number, end: number): number {
     for (let section = after + 1; section < end; section += WORD_BITS - (section % WORD_BITS)) {
-      const bits = (this.#boundaries[Math.floor(section / WORD_BITS)] ?? 0) >> (section % WORD_BITS);
+      const bits = (this.#words[Math.floor(section / WORD_BITS)] ?? 0) >> (section % WORD_BITS);
       if (bits !== 0) return Math.min(end, section + trailingZeros(bits));
     }
     return end;
   }
 
-  #updateBoundary(section: number): void {
-    const isBoundary = section > 0 && !isSameSection(this.#values[section - 1], this.#values[section]);
+  #update(section: number): void {
+    if (section === 0 || section === this.#values.length) return;
+    const isBoundary = !this.#isAlike(this.#values[section - 1] ?? UNTOUCHED, this.#values[section] ?? UNTOUCHED);
     const index = Math.floor(section / WORD_BITS);
     const bit = 1 << (section % WORD_BITS);
-    const word = this.#boundaries[index] ?? 0;
-    this.#boundaries[index] = isBoundary ? word | bit : word & ~bit;
+    const word = this.#words[index] ?? 0;
+    this.#words[index] = isBoundary ? word | bit : word & ~bit;
   }
 }
 
 /** Compares by value, because equal neighbours may be distinct objects, for example after a restart. */
 export function isSameSection(one: Section | undefined, other: Section | undefined): boolean {
   if (one === other) return true;
-  if (one === undefined || other === undefined) return false;
+  return one !== undefined && other !== undefined && one.maxSeq === other.maxSeq && isSameGrant(one, other);
+}
+
+/** Compares everything that a raise leaves unchanged. */
+function isSameGrant(one: Section, other: Section): boolean {
+  return one.base === other.base && isSamePlacement(one, other) && isSameHandoff(one.handoff, other.handoff);
+}
+
+/** Compares what the routing table and the arbiter see of a section: everything except its numbers and its digest. */
+function isSamePlacement(one: Section, other: Section): boolean {
   return (
-    one.maxSeq === other.maxSeq &&
-    one.base === other.base &&
     one.epoch === other.epoch &&
     one.isPinned === other.isPinned &&
     isSameCaller(one.owner, other.owner) &&
     isSameCaller(one.next, other.next) &&
-    isSameHandoff(one.handoff, other.handoff)
+    (one.owner !== undefined || one.handoff?.from === other.handoff?.from)
   );
 }
 

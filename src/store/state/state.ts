@@ -214,6 +214,8 @@ export class StoreState {
   }
 
   setAlloc(alloc: Alloc): void {
+    // Windows carry the address of the AllocSvr that has their counters.
+    if (this.#allocs.get(alloc.id)?.address !== alloc.address) this.#sections.markAllChanged(this.version.value);
     this.#allocs.set(alloc.id, alloc);
     this.#touched.add(`alloc/${alloc.id}`);
   }
@@ -248,7 +250,7 @@ export class StoreState {
   }
 
   setSections(range: RangeBounds, value: Section): void {
-    this.#sections.fill(range, value);
+    this.#sections.fill(range, value, this.version.value);
     const end = range.firstSection + range.sectionCount;
     for (let block = Math.floor(range.firstSection / SECTIONS_PER_BLOCK); block * SECTIONS_PER_BLOCK < end; block += 1)
       this.#touched.add(blockKey(block));
@@ -307,14 +309,20 @@ export class StoreState {
     return unownedCountOf(this.table() ?? { runs: [] });
   }
 
-  /** The windows that one incarnation may serve, in section order. */
-  windowsOf({ allocId, incarnation }: Caller): readonly WindowRange[] {
+  /** The window blocks that may have changed since a routing version of this generation. 0 selects all. */
+  blocksChangedSince(versionValue: number): readonly number[] {
+    return this.#sections.blocksChangedSince(versionValue);
+  }
+
+  /** The windows that one incarnation may serve, in section order and by default in the whole set. */
+  windowsOf({ allocId, incarnation }: Caller, within?: RangeBounds): readonly WindowRange[] {
     const isOwn = ({ owner }: Section): boolean => owner?.incarnation === incarnation && owner.allocId === allocId;
     return this.#collect(
       (one, other) => (isOwn(one) ? isOwn(other) && isAlikeWindow(one, other) : !isOwn(other)),
       (section, first, sectionCount): readonly WindowRange[] => {
         return isOwn(section) ? [this.#windowOf(section, first, sectionCount)] : [];
       },
+      this.#sections.ranges(within),
     ).flat();
   }
 
@@ -364,18 +372,23 @@ export class StoreState {
     );
   }
 
-  /** Merges the neighbouring ranges that `isAlike` accepts. Equal sections are always merged. */
-  #collect<Merged>(isAlike: (one: Section, other: Section) => boolean, make: (section: Section, first: number, count: number) => Merged): Merged[] {
-    const ranges = this.#sections.ranges();
+  /** Merges the neighbouring ranges that `isAlike` accepts. By default, sections with the same placement are always merged. */
+  #collect<Merged>(
+    isAlike: (one: Section, other: Section) => boolean,
+    make: (section: Section, first: number, count: number) => Merged,
+    ranges = this.#sections.placementRanges(),
+  ): Merged[] {
     let [start] = ranges;
     if (start === undefined) return [];
     const merged: Merged[] = [];
+    let end = 0;
     for (const range of ranges) {
+      end = range.firstSection + range.sectionCount;
       if (range === start || isAlike(start.value, range.value)) continue;
       merged.push(make(start.value, start.firstSection, range.firstSection - start.firstSection));
       start = range;
     }
-    merged.push(make(start.value, start.firstSection, this.sections.length - start.firstSection));
+    merged.push(make(start.value, start.firstSection, end - start.firstSection));
     return merged;
   }
 

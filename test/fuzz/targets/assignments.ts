@@ -1,9 +1,10 @@
 import { AllocNode } from '../../../src/alloc/node.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { parseAllocId, type Slot, toSectionId } from '../../../src/model/ids.js';
-import { tableToWire, windowToWire } from '../../../src/rpc/codec/model.js';
+import { leaseTermsFromWire, tableToWire, windowToWire } from '../../../src/rpc/codec/model.js';
 import * as wire from '../../../src/rpc/gen/seqsvr/v1/store.js';
-import { assignmentFromWire, outcomesFromWire, registrationFromWire, renewalFromWire } from '../../../src/store/client/types.js';
+import { AssignmentCache } from '../../../src/store/client/assignment-cache.js';
+import { type Assignment, outcomesFromWire, registrationFromWire } from '../../../src/store/client/types.js';
 import { FakeStore } from '../../unit/alloc/fake-store.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { VirtualClock } from '../../unit/virtual-clock.js';
@@ -13,8 +14,8 @@ import { mustHold, type Outcome, outcomeOf, type Target } from '../target.js';
 
 /** Frame kinds: which answer of a StoreSvr it is, and what becomes of it. */
 const KINDS: readonly { readonly name: string; readonly take: (node: AllocNode, payload: Uint8Array) => unknown }[] = [
-  { name: 'Assignment', take: (node, payload) => node.adopt(assignmentFromWire(decoded(wire.Assignment, payload))) },
-  { name: 'RenewResponse', take: (_, payload) => renewalFromWire(decoded(wire.RenewResponse, payload)) },
+  { name: 'Assignment', take: (node, payload) => node.adopt(completed(decoded(wire.Assignment, payload))) },
+  { name: 'RenewResponse', take: (_, payload) => leaseTermsFromWire(decoded(wire.RenewResponse, payload).lease) },
   { name: 'RegisterResponse', take: (_, payload) => registrationFromWire(decoded(wire.RegisterResponse, payload)) },
   { name: 'RaiseResponse', take: (_, payload) => outcomesFromWire(decoded(wire.RaiseResponse, payload), 2) },
 ];
@@ -25,6 +26,8 @@ const WORDS: Words = {
   lastUid: ['3999', '0'],
   uidsPerSection: [1000, 0],
   firstSection: [0, 1, 2, 3, 4, 4294967295],
+  blocks: [0, 1, 4294967295],
+  nextBlock: [0, 1],
   sectionCount: [1, 4, 0, 4294967295],
   epoch: ['1', '2', '3', '0', '9007199254740992'],
   base: ['0', '100', '200', '9223372036854775808'],
@@ -89,6 +92,13 @@ function take(node: AllocNode, { kind, payload }: Frame): Outcome {
     answer?.take(node, payload);
     return `ok ${answer?.name}`;
   });
+}
+
+/** Passes a reply through the cache. A page that needs further pages gets none. */
+function completed(reply: wire.Assignment): Assignment {
+  const assignment = new AssignmentCache(() => new Promise(() => {})).complete(reply);
+  if (assignment instanceof Promise) throw new SeqError('UNAVAILABLE', 'further pages are needed');
+  return assignment;
 }
 
 /** As grpc-js and our channel: what cannot be decoded broke the protocol. */

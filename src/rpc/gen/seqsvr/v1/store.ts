@@ -79,7 +79,11 @@ export interface RenewRequest {
   /** The unused numbers in all of the caller's windows, which would be skipped if it crashed now. */
   unusedCount: bigint;
   /** The highest cluster level that the caller supports. Absent in release 0.1.0. */
-  knownLevel?: number | undefined;
+  knownLevel?:
+    | number
+    | undefined;
+  /** Asks for the changed windows only. Absent: the reply has all windows. */
+  windowQuery?: WindowQuery | undefined;
 }
 
 export interface SectionLoad {
@@ -104,7 +108,10 @@ export interface Assignment {
   routing?:
     | RoutingTable
     | undefined;
-  /** The windows of every section that the incarnation owns in this table, in section order. */
+  /**
+   * The windows of the sections that the incarnation owns in this table, in section order. With `page`, only those in
+   * the blocks that it lists.
+   */
   windows: WindowRun[];
   /**
    * The ranges that planned moves will bring to this incarnation, in section order. It may copy their counters in
@@ -112,7 +119,37 @@ export interface Assignment {
    */
   incoming: IncomingRun[];
   /** The set map. Absent: there is only this set. */
-  sets?: SetMap | undefined;
+  sets?:
+    | SetMap
+    | undefined;
+  /** Set if the request had a WindowQuery. Releases before 0.3.0 ignore the query. */
+  page?:
+    | WindowPage
+    | undefined;
+  /** The cluster level. Absent before release 0.3.0. */
+  clusterLevel?: number | undefined;
+}
+
+/** Selects the blocks whose windows may have changed. Block n has the 256 sections from 256 * n. */
+export interface WindowQuery {
+  /** The caller has the windows of this version. Absent, or of another generation: every block is selected. */
+  since?:
+    | Version
+    | undefined;
+  /** The first block to consider. Not 0 only in a Load that continues a page. */
+  firstBlock: number;
+}
+
+/** Says which part of the caller's windows an Assignment replaces. */
+export interface WindowPage {
+  /** The version that the windows were compared with. Absent: every block counts as changed. */
+  since?:
+    | Version
+    | undefined;
+  /** The changed blocks, in order. The caller owns nothing in them except the windows of this Assignment. */
+  blocks: number[];
+  /** The block at which a Load continues, because this page is full. 0: the page reaches the end of the set. */
+  nextBlock: number;
 }
 
 /** A range of sections that a planned move will bring from one owner. */
@@ -172,7 +209,11 @@ export interface WatchRequest {
   /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
   /** The caller's routing version. Only newer tables are pushed. Absent: it has no table. */
-  routingVersion?: Version | undefined;
+  routingVersion?:
+    | Version
+    | undefined;
+  /** Asks for the changed windows only. Absent: the reply has all windows. */
+  windowQuery?: WindowQuery | undefined;
 }
 
 export interface WatchResponse {
@@ -247,6 +288,8 @@ export interface DrainRequest {
   allocId: string;
   /** The AllocSvr's incarnation, 32 hex digits. */
   incarnation: string;
+  /** Asks for the changed windows only. Absent: the reply has all windows. */
+  windowQuery?: WindowQuery | undefined;
 }
 
 export interface DrainResponse {
@@ -266,10 +309,12 @@ export interface LoadRequest {
   allocId: string;
   /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
+  /** Asks for the changed windows only. Absent: the reply has all windows. */
+  windowQuery?: WindowQuery | undefined;
 }
 
 export interface LoadResponse {
-  /** The current table with every window of the caller. Never absent. */
+  /** The current table with the caller's windows. Never absent. */
   assignment?: Assignment | undefined;
 }
 
@@ -569,7 +614,15 @@ export const LeaseTerms: MessageFns<LeaseTerms> = {
 };
 
 function createBaseRenewRequest(): RenewRequest {
-  return { allocId: "", incarnation: "", routingVersion: undefined, loads: [], unusedCount: 0n, knownLevel: undefined };
+  return {
+    allocId: "",
+    incarnation: "",
+    routingVersion: undefined,
+    loads: [],
+    unusedCount: 0n,
+    knownLevel: undefined,
+    windowQuery: undefined,
+  };
 }
 
 export const RenewRequest: MessageFns<RenewRequest> = {
@@ -594,6 +647,9 @@ export const RenewRequest: MessageFns<RenewRequest> = {
     }
     if (message.knownLevel !== undefined) {
       writer.uint32(48).uint32(message.knownLevel);
+    }
+    if (message.windowQuery !== undefined) {
+      WindowQuery.encode(message.windowQuery, writer.uint32(58).fork()).join();
     }
     return writer;
   },
@@ -657,6 +713,14 @@ export const RenewRequest: MessageFns<RenewRequest> = {
             }
 
             message.knownLevel = reader.uint32();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.windowQuery = WindowQuery.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -787,7 +851,7 @@ export const RenewResponse: MessageFns<RenewResponse> = {
 };
 
 function createBaseAssignment(): Assignment {
-  return { routing: undefined, windows: [], incoming: [], sets: undefined };
+  return { routing: undefined, windows: [], incoming: [], sets: undefined, page: undefined, clusterLevel: undefined };
 }
 
 export const Assignment: MessageFns<Assignment> = {
@@ -803,6 +867,12 @@ export const Assignment: MessageFns<Assignment> = {
     }
     if (message.sets !== undefined) {
       SetMap.encode(message.sets, writer.uint32(34).fork()).join();
+    }
+    if (message.page !== undefined) {
+      WindowPage.encode(message.page, writer.uint32(42).fork()).join();
+    }
+    if (message.clusterLevel !== undefined) {
+      writer.uint32(48).uint32(message.clusterLevel);
     }
     return writer;
   },
@@ -850,6 +920,161 @@ export const Assignment: MessageFns<Assignment> = {
             }
 
             message.sets = SetMap.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.page = WindowPage.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.clusterLevel = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWindowQuery(): WindowQuery {
+  return { since: undefined, firstBlock: 0 };
+}
+
+export const WindowQuery: MessageFns<WindowQuery> = {
+  encode(message: WindowQuery, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.since !== undefined) {
+      Version.encode(message.since, writer.uint32(10).fork()).join();
+    }
+    if (message.firstBlock !== 0) {
+      writer.uint32(16).uint32(message.firstBlock);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WindowQuery {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWindowQuery();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.since = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.firstBlock = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWindowPage(): WindowPage {
+  return { since: undefined, blocks: [], nextBlock: 0 };
+}
+
+export const WindowPage: MessageFns<WindowPage> = {
+  encode(message: WindowPage, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.since !== undefined) {
+      Version.encode(message.since, writer.uint32(10).fork()).join();
+    }
+    if (message.blocks.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.blocks) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.nextBlock !== 0) {
+      writer.uint32(24).uint32(message.nextBlock);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WindowPage {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWindowPage();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.since = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.blocks.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.blocks.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.nextBlock = reader.uint32();
             continue;
           }
         }
@@ -1182,7 +1407,7 @@ export const WindowRun: MessageFns<WindowRun> = {
 };
 
 function createBaseWatchRequest(): WatchRequest {
-  return { allocId: "", incarnation: "", routingVersion: undefined };
+  return { allocId: "", incarnation: "", routingVersion: undefined, windowQuery: undefined };
 }
 
 export const WatchRequest: MessageFns<WatchRequest> = {
@@ -1195,6 +1420,9 @@ export const WatchRequest: MessageFns<WatchRequest> = {
     }
     if (message.routingVersion !== undefined) {
       Version.encode(message.routingVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.windowQuery !== undefined) {
+      WindowQuery.encode(message.windowQuery, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1234,6 +1462,14 @@ export const WatchRequest: MessageFns<WatchRequest> = {
             }
 
             message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.windowQuery = WindowQuery.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -1779,7 +2015,7 @@ export const ReleaseResponse: MessageFns<ReleaseResponse> = {
 };
 
 function createBaseDrainRequest(): DrainRequest {
-  return { allocId: "", incarnation: "" };
+  return { allocId: "", incarnation: "", windowQuery: undefined };
 }
 
 export const DrainRequest: MessageFns<DrainRequest> = {
@@ -1789,6 +2025,9 @@ export const DrainRequest: MessageFns<DrainRequest> = {
     }
     if (message.incarnation !== "") {
       writer.uint32(18).string(message.incarnation);
+    }
+    if (message.windowQuery !== undefined) {
+      WindowQuery.encode(message.windowQuery, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -1820,6 +2059,14 @@ export const DrainRequest: MessageFns<DrainRequest> = {
             }
 
             message.incarnation = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.windowQuery = WindowQuery.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -1893,7 +2140,7 @@ export const DrainResponse: MessageFns<DrainResponse> = {
 };
 
 function createBaseLoadRequest(): LoadRequest {
-  return { allocId: "", incarnation: "" };
+  return { allocId: "", incarnation: "", windowQuery: undefined };
 }
 
 export const LoadRequest: MessageFns<LoadRequest> = {
@@ -1903,6 +2150,9 @@ export const LoadRequest: MessageFns<LoadRequest> = {
     }
     if (message.incarnation !== "") {
       writer.uint32(18).string(message.incarnation);
+    }
+    if (message.windowQuery !== undefined) {
+      WindowQuery.encode(message.windowQuery, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -1934,6 +2184,14 @@ export const LoadRequest: MessageFns<LoadRequest> = {
             }
 
             message.incarnation = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.windowQuery = WindowQuery.decode(reader, reader.uint32());
             continue;
           }
         }
