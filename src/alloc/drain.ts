@@ -1,20 +1,23 @@
 import { type Clock, sleep } from '../base/clock.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
+import { FairQueue } from '../base/scheduler.js';
 import type { Assignment, Draining, StoreCall } from '../store/client/client.js';
 import type { SealedCounters } from './counters/counters.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 import type { AllocEvent } from './events.js';
-import type { SavedCounters } from './handoff/handoff.js';
+import type { HandoffCoordinator, SavedCounters } from './handoff/handoff.js';
+import { WORK_PER_TURN } from './handoff/limits.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
-import type { HandoffSender } from './handoff/sender.js';
 import type { RoutingState } from './routing-state.js';
 
 /** How often the store is polled for progress while no new table arrives. */
 const STORE_POLL_EVERY_MS = 200;
 /** Time reserved at the end of a drain to seal, save and release the remaining sections. */
 const FINAL_RELEASE_MS = 2_000;
+/** That time if more sections than it suffices for are in use. It is about twice what `npm run scale -- --restart` measures. */
+const FINAL_RELEASE_PER_SECTION_MS = 0.1;
 const POLL_EVERY_MS = 20;
 /** Timeout of one drain request to the store. It outlasts an election. */
 const REQUEST_TIMEOUT_MS = 3_000;
@@ -31,11 +34,11 @@ interface DrainOptions {
   readonly adopt: (assignment: Assignment) => void;
   /** Stops serving for good. */
   readonly stopServing: () => void;
-  /** Seals the allocators synchronously and keeps their counters for a successor. */
-  readonly seal: (allocators: readonly SectionAllocator[]) => void;
+  /** Seals an allocator synchronously and keeps its counters for a successor. */
+  readonly seal: (allocator: SectionAllocator) => void;
   /** Releases sealed sections and resolves when the store has answered. */
   readonly release: (sealed: readonly SectionAllocator[]) => Promise<void>;
-  readonly sender: Pick<HandoffSender, 'unfetched' | 'unclaimed'>;
+  readonly handoffs: Pick<HandoffCoordinator, 'sender' | 'installingCount'>;
 }
 
 /**
@@ -51,39 +54,69 @@ export class Drain {
 
   /** Resolves when the drain is complete, or after `withinMs`. */
   async run(withinMs: number): Promise<void> {
-    const { clock, stopped } = this.#options;
-    const giveUpMs = clock.nowMs() + withinMs - Math.min(FINAL_RELEASE_MS, withinMs / 2);
-    await Promise.race([this.#drain(giveUpMs), sleep(clock, withinMs, stopped)]);
+    const { clock, stopped, sections, handoffs } = this.#options;
+    const endMs = clock.nowMs() + withinMs;
+    // The reserve shrinks as sections leave, so a handoff that makes progress gets most of the time.
+    const giveUpMs = (): number => endMs - Math.min(Math.max(FINAL_RELEASE_MS, sections.openedCount * FINAL_RELEASE_PER_SECTION_MS), withinMs / 2);
+    const isDone = await Promise.race([this.#drain(giveUpMs), sleep(clock, withinMs, stopped)]);
+    if (isDone === true || stopped.aborted) return;
+    if (sections.openedCount > 0) this.#reportUnfinished('release', sections.openedCount);
+    else this.#reportUnfinished('fetch', handoffs.sender.unfetched.length);
   }
 
-  async #drain(giveUpMs: number): Promise<void> {
-    const { clock, stopped, sections, stopServing, seal, release, sender } = this.#options;
+  /** Returns false if the store has not confirmed the release. */
+  async #drain(giveUpMs: () => number): Promise<boolean> {
+    const { clock, stopped, sections, stopServing, release, handoffs } = this.#options;
+    const { sender } = handoffs;
     const successors = await this.#handOffAll(giveUpMs);
-    // Incoming counters need only a few more milliseconds and would otherwise be lost.
-    for (let leftMs = INSTALL_LIMIT_MS; leftMs > 0 && sections.awaitedSections().length > 0 && !stopped.aborted; leftMs -= POLL_EVERY_MS)
-      await sleep(clock, POLL_EVERY_MS, stopped);
-    if (stopped.aborted) return;
+    if (successors === 'some') this.#reportUnfinished('move', sections.openedCount);
+    // Incoming counters would otherwise be lost. Their wait ends by itself if none arrive.
+    const installEndMs = Math.max(giveUpMs(), clock.nowMs() + INSTALL_LIMIT_MS);
+    while (handoffs.installingCount > 0 && clock.nowMs() < installEndMs && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
+    if (stopped.aborted) return true;
     stopServing();
-    const allocators = sections.openAllocators();
     // Seal everything BEFORE the first write, so that the saved counters are exactly the released ones.
-    seal(allocators);
+    const allocators = await this.#sealAll();
+    if (stopped.aborted) return true;
     const isSaved = await this.#save(sender.unclaimed);
     // If the counters can be neither fetched nor saved, a digest would make the next owner wait in vain.
     if (!isSaved && successors !== 'some') for (const allocator of allocators) allocator.withholdCounters();
-    const released = release(allocators);
+    const released = release(allocators).then(() => true);
     // An unreachable store gets only a short wait.
-    await (successors === 'unknown' ? Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)]) : released);
+    if (successors === 'unknown') return (await Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)])) === true;
+    await released;
+    if (successors === 'none') return true;
     // A successor that has just taken over may still be fetching counters.
-    if (successors !== 'some') return;
     while (sender.unfetched.length > 0 && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
+    return true;
+  }
+
+  /** Seals the open sections over several turns. Nothing is served meanwhile, but a successor may still seal some. */
+  async #sealAll(): Promise<readonly SectionAllocator[]> {
+    const { clock, sections, seal, observe } = this.#options;
+    const turns = new FairQueue(clock, WORK_PER_TURN);
+    const sealed: SectionAllocator[] = [];
+    for (const allocator of sections.openAllocators()) {
+      await turns.admit();
+      if (!allocator.isOpen) continue;
+      seal(allocator);
+      sealed.push(allocator);
+    }
+    if (sealed.length > 0) observe({ type: 'sectionsSealed', sectionCount: sealed.length });
+    return sealed;
+  }
+
+  #reportUnfinished(stage: 'move' | 'release' | 'fetch', sectionCount: number): void {
+    const { observe, stopped } = this.#options;
+    if (sectionCount > 0 && !stopped.aborted) observe({ type: 'handoffUnfinished', stage, sectionCount });
   }
 
   /** Waits for the sections to move. Returns whether successors exist, or 'unknown' if the store was unreachable. */
-  async #handOffAll(giveUpMs: number): Promise<'some' | 'none' | 'unknown'> {
+  async #handOffAll(giveUpMs: () => number): Promise<'some' | 'none' | 'unknown'> {
     const { clock, stopped, sections, routing, drain, adopt, observe } = this.#options;
     let successors: 'some' | 'unknown' = 'unknown';
     while (!stopped.aborted) {
-      const leftMs = giveUpMs - clock.nowMs();
+      const leftMs = giveUpMs() - clock.nowMs();
       if (leftMs <= 0) break;
       try {
         // The reply includes sections that were granted before the store recorded the drain.

@@ -60,6 +60,12 @@ export type AllocEvent =
     }
   /** The counters were unavailable, so each uid of the section continues above the section's highest number. */
   | { readonly type: 'handoffFellBack'; readonly section: SectionId; readonly epoch: Epoch; readonly from: AllocId; readonly tookMs: number }
+  /**
+   * Sections in use did not complete their handoff. At the stage `move`, a clean stop ran out of time to move them one
+   * batch after another. At `release`, it ended before the stores had taken them back. At `fetch`, their next owner did
+   * not fetch the counters.
+   */
+  | { readonly type: 'handoffUnfinished'; readonly stage: 'move' | 'release' | 'fetch'; readonly sectionCount: number }
   /** A stream of counters from another AllocSvr failed and will be retried. */
   | (Throttled & { readonly type: 'handoffBroken'; readonly address: string; readonly error: SeqError })
   /** A clean stop without a successor saved the counters to a file for the owner of the next epoch. */

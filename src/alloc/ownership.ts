@@ -8,12 +8,14 @@ import { type Geometry, isSameGeometry, sectionCountOf, showGeometry } from '../
 import { type AllocId, type Incarnation, parseIncarnation, type SectionId } from '../model/ids.js';
 import { counterCountOf, isSameKeySlots, type KeySlots, type SectionLayout } from '../model/keys.js';
 import { checkRenewal, leaseMsForValidation } from '../model/lease.js';
-import { RoutingIndex } from '../model/routing.js';
+import { forEachChange } from '../model/routing-delta.js';
+import { RoutingIndex, type RoutingTable } from '../model/routing.js';
 import { isNewer, showVersion, type Version } from '../model/version.js';
 import type { WindowRange } from '../model/window.js';
 import type { Assignment, Caller, Registration } from '../store/client/client.js';
 import type { CounterPages } from './counters/counters.js';
-import { OwnedSections, rangeAt } from './counters/owned-sections.js';
+import { OwnedSections, rangeAt, type SectionRange } from './counters/owned-sections.js';
+import { SPARSE_PAGES_LEVEL } from './counters/page.js';
 import { Raiser } from './counters/raiser.js';
 import { SectionAllocator } from './counters/section-allocator.js';
 import { Drain } from './drain.js';
@@ -80,6 +82,10 @@ export class Ownership {
   #registration: Registration | undefined;
   #onFirstLease: () => void = () => {};
   #refreshedAtMs = Number.NEGATIVE_INFINITY;
+  #clusterLevel = 0;
+  readonly #mayBeSparse = (): boolean => this.#clusterLevel >= SPARSE_PAGES_LEVEL;
+  /** Set when a drain has sealed all sections and begun to release them. */
+  #isReleasingAll = false;
 
   constructor(options: OwnershipOptions) {
     const { id, clock, random, observe } = options;
@@ -157,8 +163,10 @@ export class Ownership {
       return this.#end(`the cluster began generation ${table.version.generation}, this incarnation belongs to ${before.generation}`);
     }
     const index = new RoutingIndex(table);
-    checkAssignment({ index, windows }, { id: this.#options.id, geometry: this.#registration?.geometry, keySlots: this.routing.table?.keySlots });
-    this.sections.check(windows);
+    const previous = this.routing.table;
+    const own = { id: this.#options.id, geometry: this.#registration?.geometry, keySlots: previous?.keySlots };
+    checkAssignment({ index, windows: this.sections.check(windows) }, own);
+    this.#clusterLevel = assignment.level ?? 0;
     this.routing.update(index, assignment.sets);
     const { lostCount, refused } = this.sections.adopt(windows);
     this.stability.timeline.adopt(table, windows, this.#clock.now());
@@ -170,18 +178,18 @@ export class Ownership {
         `table ${showVersion(version)} gives us section ${refused.section} at epoch ${refused.epoch}, whose counters we already discarded`,
       );
     }
-    this.handoffs.adopted(assignment, (section) => index.ownerOf(section).epoch);
+    this.handoffs.adopted(assignment, (section) => index.rangeOf(section).epoch, previous && changedRanges(previous, table));
     // Unused sections have no counters to hand off. They are released by range, and the same log entry grants them to
     // their next owner.
-    this.#releaser.releaseIdle(this.sections.giveUpIdle(({ leaving }) => leaving || this.guard.isDraining));
+    this.#releaser.releaseIdle(this.sections.giveUpLeaving());
     // Sections granted after the final seal of a drain are released immediately.
-    if (this.guard.isDraining) this.#sealAndRelease(this.sections.openAllocators(), { handsOff: false });
+    if (this.#isReleasingAll) this.#releaseGranted();
     this.routing.wakeWaiters();
   }
 
   /** Whether the section's counters are still arriving, or it is sealed or given up and has no new owner yet. */
   isMoving(section: SectionId): boolean {
-    if (this.handoffs.installing(section) !== undefined) return true;
+    if (this.handoffs.isInstalling(section)) return true;
     if (this.sections.isGivenUp(section)) return true;
     const allocator = this.sections.get(section);
     return allocator !== undefined && !allocator.isOpen;
@@ -214,7 +222,7 @@ export class Ownership {
     const { raiseAheadMs } = this.#options;
     const uidCount = counterCountOf(this.#layout, section);
     const isKeySection = this.#isKeySection(section);
-    const shared = { clock: this.#clock, raiser: this.#raiser };
+    const shared = { clock: this.#clock, raiser: this.#raiser, mayBeSparse: this.#mayBeSparse };
     return new SectionAllocator({ ...shared, section, epoch, uidCount, isKeySection, base, maxSeq, raiseBy, raiseAheadMs, installed });
   }
 
@@ -228,20 +236,22 @@ export class Ownership {
     return section >= sectionCountOf(this.#layout.geometry);
   }
 
+  #releaseGranted(): void {
+    this.#releaser.releaseIdle(this.sections.giveUpIdle(() => true));
+    this.#sealAndRelease(this.sections.openAllocators(), { handsOff: false });
+  }
+
   #sealAndRelease(allocators: readonly SectionAllocator[], how: { readonly handsOff: boolean }): void {
     if (allocators.length === 0) return;
-    this.#seal(allocators, how);
+    for (const allocator of allocators) this.#seal(allocator, how);
+    this.#options.observe({ type: 'sectionsSealed', sectionCount: allocators.length });
     this.#releaser.release(allocators);
   }
 
-  /** Seals synchronously. These epochs never serve again, whatever the outcome of the release. */
-  #seal(allocators: readonly SectionAllocator[], { handsOff }: { readonly handsOff: boolean }): void {
-    if (allocators.length === 0) return;
-    for (const allocator of allocators) {
-      allocator.seal({ handsOff });
-      if (handsOff) this.handoffs.sender.keep(allocator.sealedCounters());
-    }
-    this.#options.observe({ type: 'sectionsSealed', sectionCount: allocators.length });
+  /** Seals synchronously. The epoch never serves again, whatever the outcome of the release. */
+  #seal(allocator: SectionAllocator, { handsOff }: { readonly handsOff: boolean }): void {
+    allocator.seal({ handsOff });
+    if (handsOff) this.handoffs.sender.keep(allocator.sealedCounters());
   }
 
   #releaseRefused(assignment: Assignment, { sealed, idle }: ReleaseBatch): void {
@@ -344,6 +354,7 @@ export class Ownership {
       uidCountOf: (section) => counterCountOf(this.#layout, section),
       isKeySection: (section) => this.#isKeySection(section),
       seal: (allocators) => this.#sealAndRelease(allocators, { handsOff: true }),
+      waitForReleases: () => this.#releaser.room(),
     });
   }
 
@@ -391,15 +402,22 @@ export class Ownership {
         this.guard.markDraining();
         this.lease.stop();
       },
-      seal: (allocators) => this.#seal(allocators, { handsOff: true }),
+      seal: (allocator) => this.#seal(allocator, { handsOff: true }),
       release: (sealed) => {
+        this.#isReleasingAll = true;
         this.#releaser.releaseIdle(this.sections.giveUpIdle(() => true));
         this.#releaser.release(sealed);
         return this.#releaser.idle();
       },
-      sender: this.handoffs.sender,
+      handoffs: this.handoffs,
     });
   }
+}
+
+function changedRanges(older: RoutingTable, newer: RoutingTable): readonly SectionRange[] {
+  const ranges: SectionRange[] = [];
+  forEachChange(older, newer, (range) => ranges.push(range));
+  return ranges;
 }
 
 /** Throws PROTOCOL unless the table matches both its windows and the set that this AllocSvr registered for. */

@@ -37,6 +37,7 @@ export const ALLOC_LEVELS = {
   floorAboveCurrent: 'error',
   handoffInstalled: 'debug',
   handoffFellBack: 'warn',
+  handoffUnfinished: 'warn',
   handoffBroken: 'warn',
   countersRefused: 'warn',
   countersNotSaved: 'warn',

@@ -244,6 +244,10 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
     when: "A section's counters were unavailable. Each of its uids continues above the highest number handed out in the section.",
     fields: ['section', 'epoch', `from`, 'tookMs'],
   },
+  handoffUnfinished: {
+    when: 'A handoff of sections did not finish. With `stage` `move`, a clean stop ran out of time, so calls pause while it seals and saves the rest. With `release` or `fetch`, the stores or the next owner did not respond in time, so uids may jump.',
+    fields: ['stage', 'sectionCount'],
+  },
   handoffBroken: { when: 'A handoff stream from another AllocSvr broke. The receiver retries.', fields: ['address', 'error', 'leftOutCount'] },
   countersSaved: { when: 'The AllocSvr stopped cleanly without a successor and saved its counters to a file.', fields: ['sectionCount', 'bytes'] },
   countersFound: { when: 'The AllocSvr found counters that an earlier incarnation had saved.', fields: ['sectionCount'] },

@@ -124,6 +124,7 @@ function allocObserver(alloc: AllocMetrics): Observer<AllocEvent> {
     sectionsReleased: (event) => alloc.sectionsReleased(event),
     handoffInstalled: () => alloc.handoffInstalled(),
     handoffFellBack: () => alloc.handoffFellBack(),
+    handoffUnfinished: (event) => alloc.handoffUnfinished(event),
   });
 }
 

@@ -88,3 +88,30 @@ export function collectRanges<Range>(options: {
   }
   return ranges;
 }
+
+/** The difference between two lists of windows. Both parts are in section order. */
+export interface WindowChanges {
+  readonly removed: readonly WindowRange[];
+  readonly added: readonly WindowRange[];
+}
+
+/** Compares two lists in section order by identity, so a window that both lists share is never read. */
+export function diffWindows(before: readonly WindowRange[], after: readonly WindowRange[]): WindowChanges {
+  const removed: WindowRange[] = [];
+  const added: WindowRange[] = [];
+  for (let from = 0, to = 0; from < before.length || to < after.length; ) {
+    const old = before[from];
+    const next = after[to];
+    if (old === next) {
+      from += 1;
+      to += 1;
+    } else if (old !== undefined && (next === undefined || old.firstSection <= next.firstSection)) {
+      removed.push(old);
+      from += 1;
+    } else if (next !== undefined) {
+      added.push(next);
+      to += 1;
+    }
+  }
+  return { removed, added };
+}

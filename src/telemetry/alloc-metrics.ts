@@ -72,6 +72,7 @@ export class AllocMetrics {
   readonly #floorAlarms: Meter;
   readonly #released: Meter;
   readonly #handoffs: Counts<'exact' | 'fell_back'>;
+  readonly #unfinished: Counts<'move' | 'release' | 'fetch'>;
   readonly #strictCalls: Counts<'ok' | 'failed'>;
   readonly #strictSeconds: Distribution;
 
@@ -104,6 +105,14 @@ export class AllocMetrics {
       label: 'result',
       values: ['exact', 'fell_back'],
     });
+    this.#unfinished = metrics.counterBy(
+      'seqsvr_alloc_handoffs_unfinished_total',
+      'Outgoing section handoffs that did not finish in time, by stage.',
+      {
+        label: 'stage',
+        values: ['move', 'release', 'fetch'],
+      },
+    );
     this.#strictCalls = metrics.counterBy('seqsvr_alloc_strict_calls_total', 'STRICT calls, by the result of their ownership confirmation.', {
       label: 'result',
       values: ['ok', 'failed'],
@@ -124,6 +133,10 @@ export class AllocMetrics {
 
   handoffFellBack(): void {
     this.#handoffs.add('fell_back', 1);
+  }
+
+  handoffUnfinished({ stage, sectionCount }: { readonly stage: 'move' | 'release' | 'fetch'; readonly sectionCount: number }): void {
+    this.#unfinished.add(stage, sectionCount);
   }
 
   ownershipConfirmed({ callCount, tookMs }: { readonly callCount: number; readonly tookMs: number }): void {

@@ -1,17 +1,24 @@
 import { expect } from 'chai';
 import { DEFAULT_SECTIONS, liveStop } from './planned-stop.js';
 
-const USED_SECTIONS = 1_000;
-/** The goal is 3 s on a quiet machine, which `npm run scale -- --stop` checks. This test fails only far from it. */
-const STOP_LIMIT_MS = 15_000;
+/** The goal is 3 s on a quiet machine, which `npm run scale -- --stop` checks. These tests fail only far from it. */
+const LIMIT_MS = 12_000;
+const ALL_IN_USE = { sectionCount: DEFAULT_SECTIONS, usedCount: DEFAULT_SECTIONS, uidsPerUsed: 1 };
 
-describe('a real cluster of the default size', function () {
+describe('a real cluster with all default sections in use', function () {
   this.timeout(240_000);
 
-  it(`stops one of three AllocSvrs, with ${USED_SECTIONS} used sections among ${DEFAULT_SECTIONS}, and nobody notices`, async () => {
-    const { tookMs, exitCode, callCount, failed, jumped } = await liveStop({ sectionCount: DEFAULT_SECTIONS, usedCount: USED_SECTIONS });
-    console.log(`      stopped within ${Math.round(tookMs)} ms; ${callCount} calls, ${failed.length} failed, ${jumped.size} uids jumped`);
-    expect([exitCode, failed, [...jumped]]).to.deep.equal([0, [], []]);
-    expect(tookMs).to.be.below(STOP_LIMIT_MS);
+  it('stops one of two AllocSvrs without a failed call or a jump', async () => {
+    const { stopMs, exitCode, callCount, errors, jumpedCount } = await liveStop({ ...ALL_IN_USE, allocCount: 2 });
+    console.log(`      stopped within ${Math.round(stopMs)} ms; ${callCount} calls, ${errors.length} failed, ${jumpedCount} uids jumped`);
+    expect([exitCode, errors, jumpedCount]).to.deep.equal([0, [], 0]);
+    expect(stopMs).to.be.below(LIMIT_MS);
+  });
+
+  it('restarts the only AllocSvr without a freeze or a jump', async () => {
+    const { exitCode, startMs, jumpedCount, nodes } = await liveStop({ ...ALL_IN_USE, allocCount: 1 });
+    expect([exitCode, jumpedCount]).to.deep.equal([0, 0]);
+    expect(startMs).to.be.below(LIMIT_MS);
+    for (const { name, longestCpuMs } of nodes) expect(longestCpuMs, `the longest turn of ${name}`).to.be.below(1_000);
   });
 });

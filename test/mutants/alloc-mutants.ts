@@ -334,7 +334,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('section-in-use-given-up-as-idle', {
     rule: 'rule 13a: only sections that nobody asked for are given up without their counters',
     file: 'alloc/counters/owned-sections.ts',
-    from: '...[...this.#allocators.keys()].map((firstSection) => ({ firstSection, sectionCount: 1 })),',
+    from: '...used.map((firstSection) => ({ firstSection, sectionCount: 1 })),',
     to: '',
     test: ['alloc/counters/owned-sections.test.ts', 'releases unused sections as ranges, and never reopens them in that epoch'],
   }),
@@ -457,7 +457,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('file-without-checksum', {
     rule: 'rule 16a: a file is believed only with its checksum',
     file: 'alloc/handoff/counters-file.ts',
-    from: "!createHash('sha256').update(content).digest().equals(sha)",
+    from: '!(await hasValidChecksum(file, end))',
     to: 'false',
     test: ['alloc/handoff/counters-file.test.ts', 'rejects a file with any changed or missing byte'],
   }),

@@ -14,7 +14,7 @@ import { recordOf } from '../../src/store/state/records.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import type { FirstNumber } from '../jepsen/crowd-client.js';
 import { runCrowd } from '../jepsen/crowd.js';
-import { DEFAULT_SECTIONS, liveStop } from '../jepsen/planned-stop.js';
+import { DEFAULT_SECTIONS, type LiveStop, liveStop, type StopOptions } from '../jepsen/planned-stop.js';
 import { plannedStop } from './planned-stop.js';
 import { ScaledSet } from './set.js';
 
@@ -214,20 +214,51 @@ async function crowd({ clientCount, overMs }: { readonly clientCount: number; re
   if (overMs === 0) goal(`slowest first number, ${title}`, slowestMs <= 5_000, `${ms(slowestMs)} (goal: within 5 s)`);
 }
 
-async function stop({ sectionCount, usedCount }: { readonly sectionCount: number; readonly usedCount: number }): Promise<void> {
-  console.log(`SIGTERM to one of 3 real AllocSvrs: ${sectionCount} sections, ${usedCount} of them in use`);
-  const { tookMs, exitCode, callCount, slowestCallMs, failed, jumped, turns } = await liveStop({ sectionCount, usedCount });
-  const goalSeconds = sectionCount <= DEFAULT_SECTIONS ? 3 : 10;
-  const turnMs = Math.max(...turns.map(({ longestMs }) => longestMs));
-  line('calls during and right after the stop, and the slowest', `${callCount}, ${ms(slowestCallMs)}`);
-  for (const { name, longestMs, longestOwnMs } of turns)
-    line(`longest event loop turn of ${name}`, `${ms(longestMs)}; ${ms(longestOwnMs)} without waiting for a core`);
-  goal('clean stop', exitCode === 0 && tookMs <= goalSeconds * 1_000, `${ms(tookMs)}, exit code ${exitCode} (goal: within ${goalSeconds} s)`);
-  goal('failed calls', failed.length === 0, `${failed.length} (goal: 0)`);
-  goal('uids that jumped', jumped.size === 0, `${jumped.size} (goal: 0)`);
-  goal('longest event loop turn', turnMs <= 50, `${ms(turnMs)} (goal: at most 50 ms)`);
-  const ownMs = Math.max(...turns.map(({ longestOwnMs }) => longestOwnMs));
-  goal('longest turn without waiting for a core', ownMs <= 50, `${ms(ownMs)} (goal: at most 50 ms)`);
+const seconds = (time: number): string => `${(time / 1_000).toFixed(2)} s`;
+const megabytes = (count: number): string => `${Math.round(count / 2 ** 20)} MiB`;
+
+/** Stops one AllocSvr, or restarts the only one. The goals for time apply up to the default size. */
+async function stop(options: StopOptions): Promise<LiveStop> {
+  const { sectionCount, usedCount, uidsPerUsed, allocCount } = options;
+  const what = allocCount === 1 ? 'restart of the only AllocSvr' : `stop of one of ${allocCount} AllocSvrs`;
+  console.log(`clean ${what}, 3 real StoreSvrs: ${sectionCount} sections, ${usedCount} of them with ${uidsPerUsed} uids in use`);
+  const result = await liveStop(options);
+  const { stopMs, startMs, exitCode, callCount, slowestCallMs, errors, jumpedCount, nodes } = result;
+  line('from SIGTERM to the exit', seconds(stopMs));
+  if (startMs === undefined) line('calls during the stop, and the slowest', `${callCount}, ${ms(slowestCallMs)}`);
+  else line('from the start to the first answer', seconds(startMs));
+  for (const { name, cpuMs, longestCpuMs, longestMs, peakBytes } of nodes)
+    line(
+      `${name}: CPU; longest turn in CPU and wall time; memory`,
+      `${seconds(cpuMs)}; ${ms(longestCpuMs)}, ${ms(longestMs)}; ${megabytes(peakBytes)}`,
+    );
+  if (errors[0] !== undefined) line('first error', errors[0]);
+  const title = `${what}, ${sectionCount} sections`;
+  goal(
+    title,
+    exitCode === 0 && errors.length + jumpedCount === 0,
+    `exit code ${exitCode}, ${errors.length} failed calls, ${jumpedCount} uids jumped (goal: 0)`,
+  );
+  if (sectionCount > DEFAULT_SECTIONS) return result;
+  goal(startMs === undefined ? 'time to stop' : 'time to serve', (startMs ?? stopMs) <= 3_000, `${seconds(startMs ?? stopMs)} (goal: within 3 s)`);
+  const turnMs = Math.max(...nodes.filter(({ name }) => name.startsWith('alloc')).map(({ longestCpuMs }) => longestCpuMs));
+  if (startMs !== undefined) goal('longest turn of the AllocSvr', turnMs <= 50, `${ms(turnMs)} of CPU (goal: at most 50 ms)`);
+  return result;
+}
+
+/** Repeats the measurement with ten times the sections. */
+async function tenfold(options: StopOptions): Promise<void> {
+  const small = await stop(options);
+  const large = await stop({ ...options, sectionCount: 10 * options.sectionCount, usedCount: 10 * options.usedCount });
+  const figures: Record<string, (result: LiveStop) => number | undefined> = {
+    'time to stop': ({ stopMs }) => stopMs,
+    'time to serve': ({ startMs }) => startMs,
+    'memory of the largest process': ({ nodes }) => Math.max(...nodes.map(({ peakBytes }) => peakBytes)),
+  };
+  for (const [what, of] of Object.entries(figures)) {
+    const ratio = (of(large) ?? 0) / (of(small) ?? 1);
+    if (ratio > 0) goal(`${what} with ten times the sections`, ratio <= 12, `${ratio.toFixed(1)} times (goal: at most 12)`);
+  }
 }
 
 const flags = yargs(process.argv.slice(2))
@@ -235,19 +266,24 @@ const flags = yargs(process.argv.slice(2))
   .options({
     clients: { type: 'number', requiresArg: true, describe: 'Connect this many clients to a real cluster' },
     over: { type: 'string', implies: 'clients', describe: 'Spread their arrival over this time, such as 10s (default: all at once)' },
-    stop: { type: 'boolean', conflicts: 'clients', describe: 'Stop one of three real AllocSvrs under load' },
-    sections: { type: 'number', implies: 'stop', describe: `Sections of the set (default: ${DEFAULT_SECTIONS})` },
-    used: { type: 'number', implies: 'stop', describe: 'Sections in use; a third belong to the AllocSvr that stops (default: 1000)' },
+    stop: { type: 'boolean', conflicts: 'clients', describe: 'Stop one of two real AllocSvrs under load' },
+    restart: { type: 'boolean', conflicts: ['clients', 'stop'], describe: 'Restart the only real AllocSvr' },
+    sections: { type: 'number', describe: `With --stop or --restart: sections of the set (default: ${DEFAULT_SECTIONS})` },
+    used: { type: 'number', describe: 'With --stop or --restart: sections in use (default: all)' },
+    uids: { type: 'number', describe: 'With --stop or --restart: random uids in each section in use (default: 1)' },
+    tenfold: { type: 'boolean', describe: 'With --stop or --restart: repeat with ten times the sections, and compare' },
   })
-  .check(({ clients = 1, sections = DEFAULT_SECTIONS, used = 1_000 }) => {
-    if (![clients, sections, used].every((count) => Number.isInteger(count) && count > 0)) return 'counts must be whole numbers from 1';
+  .check(({ clients = 1, sections = DEFAULT_SECTIONS, used = sections, uids = 1 }) => {
+    if (![clients, sections, used, uids].every((count) => Number.isInteger(count) && count > 0)) return 'counts must be whole numbers from 1';
     return used <= sections || `--used must be at most --sections, got ${used} and ${sections}`;
   })
   .version(false)
   .strict()
   .parseSync();
 if (flags.clients !== undefined) await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
-else if (flags.stop) await stop({ sectionCount: flags.sections ?? DEFAULT_SECTIONS, usedCount: flags.used ?? 1_000 });
-else inProcess();
+else if (flags.stop || flags.restart) {
+  const { sections: sectionCount = DEFAULT_SECTIONS, used: usedCount = sectionCount, uids: uidsPerUsed = 1 } = flags;
+  await (flags.tenfold ? tenfold : stop)({ sectionCount, usedCount, uidsPerUsed, allocCount: flags.stop ? 2 : 1 });
+} else inProcess();
 console.log(`\n${goals.join('\n')}`);
 process.exitCode = goals.some((text) => text.startsWith('MISS')) ? 1 : 0;

@@ -9,6 +9,7 @@ import {
   decodePage,
   digestOf,
   encodePage,
+  formatOf,
   hashPage,
   hasMoreVarints,
   isSparsePage,
@@ -16,11 +17,15 @@ import {
   NARROW_MAX,
   type PageFormat,
   SLOTS_PER_PAGE,
+  SPARSE_UID_PAGES,
   UID_PAGES,
 } from './page.js';
 
 /** The largest step of one advance. It equals the largest step of one raise. */
 export const ADVANCE_MAX = 2n ** 40n;
+
+/** A uid section is handed off in SPARSE_UID_PAGES if it has at least this many uids for each one in memory. */
+const UIDS_PER_SPARSE_COUNTER = 16;
 
 /** The last number handed out for one uid. */
 export interface CurrentSeq {
@@ -36,13 +41,18 @@ export interface CounterPages {
   readonly defaultSeq: Seq;
   /** Whether the pages are KEY_PAGES. By default they are UID_PAGES. */
   readonly isKeySection?: boolean;
+  /** Whether the pages of a uid section are SPARSE_UID_PAGES. */
+  readonly isSparse?: boolean;
   /** The touched pages, in order. */
   touchedPages(): Iterable<number>;
   copyPage(page: number): CounterPage;
 }
 
 /** A view of live counters for copying them to a successor. */
-export type CountersView = Pick<SectionCounters, 'defaultSeq' | 'isKeySection' | 'uidCount' | 'trueMax' | 'touchedPages' | 'copyPage' | 'hashOf'>;
+export type CountersView = Pick<
+  SectionCounters,
+  'defaultSeq' | 'isKeySection' | 'isSparse' | 'uidCount' | 'trueMax' | 'touchedPages' | 'copyPage' | 'hashOf'
+>;
 
 /** The final, immutable counters of an epoch. */
 export interface SealedCounters extends CounterPages {
@@ -69,7 +79,9 @@ export class SectionCounters {
   /** The low 32 bits of each distance. All other memory is allocated on demand, so that a section opens cheaply. */
   readonly hot: HotCounters;
   readonly #defaultSeq: Seq;
-  readonly #format: PageFormat;
+  /** `undefined` until the first page is encoded. The format then stays, because hashes and sent pages depend on it. */
+  #chosenFormat: PageFormat | undefined;
+  readonly #mayBeSparse: (() => boolean) | undefined;
   /** The high 32 bits of the distances that have any. */
   #high: SlotWords | undefined;
   /** Installed pages that are decoded on first use, so that unused pages add no time to a handoff. */
@@ -81,7 +93,8 @@ export class SectionCounters {
 
   /**
    * `maxSeq` must be committed. The slots are [0, uidCount). `installed` holds the previous owner's counters, all at or
-   * below `base`; without it every counter starts at `base`. `epoch` is only passed on to `hot`.
+   * below `base`; without it every counter starts at `base`. `epoch` is only passed on to `hot`. `mayBeSparse` says whether
+   * every node of the cluster can read SPARSE_UID_PAGES.
    */
   constructor(options: {
     readonly uidCount: number;
@@ -90,17 +103,22 @@ export class SectionCounters {
     readonly epoch?: Epoch;
     readonly isKeySection?: boolean | undefined;
     readonly installed?: CounterPages | undefined;
+    readonly mayBeSparse?: (() => boolean) | undefined;
   }) {
     const { uidCount, epoch = 0, installed, isKeySection = false } = options;
     assert(installed === undefined || (installed.isKeySection ?? false) === isKeySection, 'installed pages have the format of their section');
-    this.#format = isKeySection ? KEY_PAGES : UID_PAGES;
+    this.#chosenFormat = isKeySection ? KEY_PAGES : undefined;
+    this.#mayBeSparse = options.mayBeSparse;
     assert(options.base <= options.maxSeq, 'base <= maxSeq');
     this.#maxSeq = options.maxSeq;
     this.#trueMax = options.base;
     this.#defaultSeq = installed?.defaultSeq ?? options.base;
     assert(this.#defaultSeq <= options.base, 'the numbers of earlier epochs are at or below base');
     this.hot = new HotCounters({ uidCount, epoch, defaultSeq: this.#defaultSeq, top: this.#distanceOf(options.base) });
-    if (installed !== undefined) for (const page of installed.touchedPages()) this.#install(page, installed.copyPage(page));
+    if (installed === undefined) return;
+    this.#chosenFormat = formatOf(installed);
+    for (const page of installed.touchedPages()) this.#install(page, installed.copyPage(page));
+    if (!isKeySection && this.#encoded === undefined) this.#chosenFormat = undefined;
   }
 
   /** The highest number that may be handed out. */
@@ -128,12 +146,21 @@ export class SectionCounters {
   }
 
   get isKeySection(): boolean {
-    return this.#format === KEY_PAGES;
+    return this.#chosenFormat === KEY_PAGES;
+  }
+
+  get isSparse(): boolean {
+    return this.#format === SPARSE_UID_PAGES;
+  }
+
+  get #format(): PageFormat {
+    this.#chosenFormat ??= this.hot.residentCount * UIDS_PER_SPARSE_COUNTER <= this.uidCount && this.#mayBeSparse?.() ? SPARSE_UID_PAGES : UID_PAGES;
+    return this.#chosenFormat;
   }
 
   /** Number of uids held in memory. A page that is dense or not decoded yet counts in full. */
   get residentUidCount(): number {
-    return this.hot.residentCount + (this.#encoded?.size ?? 0) * this.#format.slotsPerPage;
+    return this.hot.residentCount + (this.#encoded === undefined ? 0 : this.#encoded.size * this.#format.slotsPerPage);
   }
 
   /**
@@ -248,7 +275,7 @@ export class SectionCounters {
 
   /** Returns the distances of a page that is exactly one dense memory page of 4-byte counters. */
   #denseWordsOf(page: number): Uint32Array | undefined {
-    return this.isKeySection || this.hot.isWide(page) ? undefined : this.hot.densePage(page);
+    return this.#format !== UID_PAGES || this.hot.isWide(page) ? undefined : this.hot.densePage(page);
   }
 
   #visitPage(page: number, visit: CounterVisitor): void {
@@ -266,7 +293,7 @@ export class SectionCounters {
   /** Decodes the slot's page if necessary. Call it BEFORE writing to the slot. */
   #curSeqAt(slot: Slot): Seq {
     assert(slot >= 0 && slot < this.uidCount, 'the slot lies within its section');
-    const page = Math.floor(slot / this.#format.slotsPerPage);
+    const page = this.#encoded === undefined ? 0 : Math.floor(slot / this.#format.slotsPerPage);
     if (this.#encoded?.has(page) === true) {
       const { bytes, hash } = this.copyPage(page);
       this.#encoded.delete(page);
@@ -308,7 +335,7 @@ export class SectionCounters {
   }
 
   #decode(page: number, bytes: Uint8Array): void {
-    if (!this.isKeySection && hasMoreVarints(bytes, SPARSE_COUNT_MAX)) this.hot.reserveDense(page);
+    if (this.#format === UID_PAGES && hasMoreVarints(bytes, SPARSE_COUNT_MAX)) this.hot.reserveDense(page);
     const words = this.#denseWordsOf(page);
     if (words !== undefined && decodeDense(bytes, words)) return;
     const firstSlot = page * this.#format.slotsPerPage;
@@ -326,12 +353,13 @@ export class SectionCounters {
 
 /** Wraps the counters without copying them, so their allocator must already be sealed. */
 export function sealedFrom(section: SectionId, epoch: Epoch, counters: SectionCounters): SealedCounters {
-  const { defaultSeq, isKeySection, uidCount, trueMax } = counters;
+  const { defaultSeq, isKeySection, isSparse, uidCount, trueMax } = counters;
   return {
     section,
     epoch,
     defaultSeq,
     isKeySection,
+    isSparse,
     uidCount,
     trueMax,
     digest: counters.digest(),

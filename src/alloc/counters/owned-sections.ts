@@ -1,10 +1,19 @@
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import type { AllocId, Epoch, SectionId, Seq } from '../../model/ids.js';
-import type { WindowRange } from '../../model/window.js';
+import { diffWindows, type WindowRange } from '../../model/window.js';
+import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
 import type { CounterPages } from './counters.js';
 import type { HotCounters } from './hot-counters.js';
 import type { SectionAllocator } from './section-allocator.js';
+
+/** The sections that one renewal reads for `unusedCount`. That takes about a millisecond. */
+const SECTIONS_PER_SCAN = 4_096;
+/**
+ * With more sections in use, a short gap between them is not given up ahead of its neighbours. Each such gap would add
+ * two ranges to the routing table, which is sent again after every batch of the move.
+ */
+const USED_PER_GAP_SECTION = 1_024;
 
 interface Adoption {
   /** Number of allocators whose epoch has ended. */
@@ -19,7 +28,7 @@ export interface IdleRange extends SectionRange {
   readonly base: Seq;
 }
 
-interface SectionRange {
+export interface SectionRange {
   readonly firstSection: SectionId;
   readonly sectionCount: number;
 }
@@ -35,6 +44,8 @@ export class OwnedSections {
   readonly #open: (range: WindowRange, section: SectionId, installed: CounterPages | undefined) => SectionAllocator;
   /** The windows of the newest table, in section order. */
   #windows: readonly WindowRange[] = [];
+  #newWindows: readonly WindowRange[] = [];
+  #count = 0;
   readonly #allocators = new Map<SectionId, SectionAllocator>();
   /** Indexed by section, up to the highest opened one. A lookup costs a third of a map lookup. */
   readonly #hotBySection: (HotCounters | undefined)[] = [];
@@ -42,6 +53,8 @@ export class OwnedSections {
   readonly #openedEpochs = new Map<SectionId, Epoch>();
   /** Ranges given up unopened that the newest table still assigns to us, in section order. */
   #givenUp: readonly IdleRange[] = [];
+  #unusedScan: { readonly allocators: Iterator<SectionAllocator>; sum: bigint } | undefined;
+  #unusedCount = 0n;
 
   /** `open` creates the allocator for one section of a range, with the previous owner's counters if there are any. */
   constructor(options: { readonly open: (range: WindowRange, section: SectionId, installed: CounterPages | undefined) => SectionAllocator }) {
@@ -66,14 +79,17 @@ export class OwnedSections {
   /** Returns the section's window if it must wait for a handoff before it opens, otherwise `undefined`. */
   awaited(section: SectionId): WindowRange | undefined {
     const range = rangeAt(this.#windows, section);
-    return range?.handoff !== undefined && range.handoff.epoch === range.epoch - 1 && !this.#isOpened(section, range.epoch) ? range : undefined;
+    return range !== undefined && this.#isAwaited(section, range) ? range : undefined;
   }
 
-  /** Every section that awaits its counters. */
+  /** The sections of the newest table's changed windows that await their counters. */
   awaitedSections(): SectionId[] {
-    return this.#windows.flatMap(({ firstSection, sectionCount, handoff }) =>
-      handoff === undefined ? [] : sectionsFrom(firstSection, sectionCount).filter((section) => this.awaited(section) !== undefined),
-    );
+    const sections: SectionId[] = [];
+    for (const range of this.#newWindows) {
+      const end = range.handoff === undefined ? 0 : range.firstSection + range.sectionCount;
+      for (let section = range.firstSection; section < end; section++) if (this.#isAwaited(section, range)) sections.push(section);
+    }
+    return sections;
   }
 
   /**
@@ -92,14 +108,13 @@ export class OwnedSections {
    * with nothing to copy or seal (allocation rule 13a). The cost depends only on the sections in use.
    */
   giveUpIdle(isWanted: (range: WindowRange) => boolean): readonly IdleRange[] {
-    const taken = [
-      ...[...this.#allocators.keys()].map((firstSection) => ({ firstSection, sectionCount: 1 })),
-      ...this.#givenUp,
-      ...this.#windows.filter(({ firstSection, handoff }) => handoff !== undefined && this.awaited(firstSection) !== undefined),
-    ].sort((one, other) => one.firstSection - other.firstSection);
-    const idle = this.#windows.filter(isWanted).flatMap((range) => gapsIn(range, taken));
-    this.#givenUp = [...this.#givenUp, ...idle].sort((one, other) => one.firstSection - other.firstSection);
-    return idle;
+    return this.#giveUp(this.#windows.filter(isWanted), 1);
+  }
+
+  /** Calls giveUpIdle() for the changed windows that are leaving. Short gaps move with the sections around them. */
+  giveUpLeaving(): readonly IdleRange[] {
+    const leaving = this.#newWindows.filter((range) => range.leaving);
+    return this.#giveUp(leaving, Math.min(SECTIONS_PER_WINDOW_BLOCK, Math.ceil(this.#allocators.size / USED_PER_GAP_SECTION)));
   }
 
   /** Whether the section was given up but the newest table still assigns it to us. */
@@ -113,11 +128,19 @@ export class OwnedSections {
     return next !== undefined && next.epoch === range.epoch && next.firstSection < range.firstSection + range.sectionCount;
   }
 
-  /** The sum of the numbers left in open windows. It bounds what uids skip if this process crashes now. */
+  /**
+   * The sum of the numbers left in open windows. It bounds what uids skip if this process crashes now. Each reading
+   * scans up to SECTIONS_PER_SCAN further sections and returns the sum of the last complete scan.
+   */
   get unusedCount(): bigint {
-    let count = 0n;
-    for (const { isOpen, maxSeq, trueMax } of this.#allocators.values()) if (isOpen) count += maxSeq - trueMax;
-    return count;
+    const scan = this.#unusedScan ?? { allocators: this.#allocators.values(), sum: 0n };
+    this.#unusedScan = scan;
+    for (let count = 0; count <= SECTIONS_PER_SCAN && this.#unusedScan !== undefined; count++) {
+      const { done, value } = scan.allocators.next();
+      if (done) [this.#unusedCount, this.#unusedScan] = [scan.sum, undefined];
+      else if (value.isOpen) scan.sum += value.maxSeq - value.trueMax;
+    }
+    return this.#unusedCount;
   }
 
   values(): IterableIterator<SectionAllocator> {
@@ -126,7 +149,17 @@ export class OwnedSections {
 
   /** Number of owned sections, opened or not. */
   get count(): number {
-    return this.#windows.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
+    return this.#count;
+  }
+
+  /** Number of sections that have an allocator. */
+  get openedCount(): number {
+    return this.#allocators.size;
+  }
+
+  /** Whether a planned move takes the section away. */
+  isLeaving(section: SectionId): boolean {
+    return rangeAt(this.#windows, section)?.leaving === true;
   }
 
   /** Whether a planned move takes the section to `allocId`. */
@@ -140,22 +173,34 @@ export class OwnedSections {
     return [...this.#allocators.values()].filter(({ isOpen }) => isOpen).sort((one, other) => one.section - other.section);
   }
 
-  /** Throws PROTOCOL if a window has an older epoch than its allocator. Epochs never decrease within a generation. */
-  check(windows: readonly WindowRange[]): void {
-    for (const [section, { epoch }] of this.#allocators) {
-      const range = rangeAt(windows, section);
+  /**
+   * Returns the windows that differ from the current ones. Throws PROTOCOL if one has an older epoch than its
+   * allocator, because epochs never decrease within a generation.
+   */
+  check(windows: readonly WindowRange[]): readonly WindowRange[] {
+    const { added } = diffWindows(this.#windows, windows);
+    for (const section of keysIn(this.#allocators, added)) {
+      const [range, epoch = 0] = [rangeAt(added, section), this.at(section)?.epoch];
       if (range !== undefined && range.epoch < epoch)
         throw new SeqError('PROTOCOL', `a window for section ${section} at epoch ${range.epoch}, and it is open at epoch ${epoch}`);
     }
+    return added;
   }
 
-  /** Adopts the windows of the newest table. They must be in section order and must have passed check(). */
+  /**
+   * Adopts the windows of the newest table. They must be in section order and must have passed check(). Windows that
+   * are the same objects as before are skipped.
+   */
   adopt(windows: readonly WindowRange[]): Adoption {
+    const { removed, added } = diffWindows(this.#windows, windows);
     this.#windows = windows;
+    this.#newWindows = added;
+    this.#count += sectionCountIn(added) - sectionCountIn(removed);
     this.#givenUp = this.#givenUp.flatMap((range) => overlapsOf(range, windows));
     let lostCount = 0;
-    for (const [section, allocator] of this.#allocators) {
-      const range = rangeAt(windows, section);
+    for (const section of keysIn(this.#allocators, removed)) {
+      const [range, allocator] = [rangeAt(added, section), this.at(section)];
+      assert(allocator !== undefined, 'a listed section is open');
       if (range?.epoch === allocator.epoch) {
         allocator.learnMaxSeq(range.maxSeq);
         continue;
@@ -173,6 +218,21 @@ export class OwnedSections {
     if (range === undefined || this.#isOpened(section, range.epoch) || this.isGivenUp(section) || this.awaited(section) !== undefined)
       return undefined;
     return this.#openWith(range, section, undefined);
+  }
+
+  #isAwaited(section: SectionId, range: WindowRange): boolean {
+    return range.handoff !== undefined && range.handoff.epoch === range.epoch - 1 && !this.#isOpened(section, range.epoch);
+  }
+
+  #giveUp(windows: readonly WindowRange[], sectionCountMin: number): readonly IdleRange[] {
+    // A window with counters to install is never idle, even if none of its sections is open yet.
+    const wanted = windows.filter(({ epoch, handoff }) => handoff?.epoch !== epoch - 1);
+    if (wanted.length === 0) return [];
+    const used = keysIn(this.#allocators, wanted);
+    const taken = [...used.map((firstSection) => ({ firstSection, sectionCount: 1 })), ...this.#givenUp].sort(bySection);
+    const idle = wanted.flatMap((range) => gapsIn(range, taken)).filter(({ sectionCount }) => sectionCount >= sectionCountMin);
+    this.#givenUp = [...this.#givenUp, ...idle].sort(bySection);
+    return idle;
   }
 
   #isOpened(section: SectionId, epoch: Epoch): boolean {
@@ -194,16 +254,30 @@ export class OwnedSections {
   }
 
   #firstLostEpoch(): Adoption['refused'] {
-    for (const [section, epoch] of this.#openedEpochs) {
-      const range = rangeAt(this.#windows, section);
-      if (range !== undefined && range.epoch <= epoch && !this.#allocators.has(section)) return { section, epoch };
+    for (const section of keysIn(this.#openedEpochs, this.#newWindows)) {
+      const [range, epoch] = [rangeAt(this.#newWindows, section), this.#openedEpochs.get(section)];
+      if (range !== undefined && epoch !== undefined && range.epoch <= epoch && !this.#allocators.has(section)) return { section, epoch };
     }
     return undefined;
   }
 }
 
-function sectionsFrom(first: SectionId, count: number): SectionId[] {
-  return Array.from({ length: count }, (_, at) => (first + at) as SectionId);
+/** Returns the map's keys that lie in `ranges`, which are in section order. It iterates over whichever is smaller. */
+export function keysIn(map: ReadonlyMap<SectionId, unknown>, ranges: readonly SectionRange[]): SectionId[] {
+  if (map.size < sectionCountIn(ranges)) return [...map.keys()].filter((section) => rangeAt(ranges, section) !== undefined);
+  const keys: SectionId[] = [];
+  for (const { firstSection, sectionCount } of ranges) {
+    for (let section = firstSection; section < firstSection + sectionCount; section++) if (map.has(section)) keys.push(section);
+  }
+  return keys;
+}
+
+function sectionCountIn(ranges: readonly SectionRange[]): number {
+  return ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
+}
+
+export function bySection(one: SectionRange, other: SectionRange): number {
+  return one.firstSection - other.firstSection;
 }
 
 /** Returns the parts of a range that `taken`, which is in section order, does not cover. */

@@ -32,13 +32,30 @@ export interface PageFormat {
   readonly sparseVarintsMax: number;
 }
 
-/** The format of uid sections, which every release understands. */
+/** The format of uid sections that every release understands. */
 export const UID_PAGES: PageFormat = { domain: 'seqsvr counters 1', slotsPerPage: SLOTS_PER_PAGE, skip: 'zeros', sparseVarintsMax: 32 };
 /** The format of key sections. A hash scatters keys, so that UID_PAGES would hold little but zeros. */
 export const KEY_PAGES: PageFormat = { domain: 'seqsvr key counters 1', slotsPerPage: 16 * SLOTS_PER_PAGE, skip: 'count', sparseVarintsMax: 2048 };
 
+/**
+ * The format of a uid section with few counters, from cluster level SPARSE_PAGES_LEVEL. Random uids touch most pages of
+ * UID_PAGES with one or two counters each, which then cost a hash and hundreds of zeros.
+ */
+export const SPARSE_UID_PAGES: PageFormat = {
+  domain: 'seqsvr sparse counters 1',
+  slotsPerPage: 128 * SLOTS_PER_PAGE,
+  skip: 'count',
+  sparseVarintsMax: Number.POSITIVE_INFINITY,
+};
+export const SPARSE_PAGES_LEVEL = 3;
+
+export function formatOf({ isKeySection, isSparse }: { readonly isKeySection?: boolean; readonly isSparse?: boolean }): PageFormat {
+  if (isKeySection) return KEY_PAGES;
+  return isSparse ? SPARSE_UID_PAGES : UID_PAGES;
+}
+
 /** Holds the largest page of any format while encodePage() runs. */
-const scratch = new Uint8Array(KEY_PAGES.slotsPerPage * (1 + VARINT_BYTES_MAX));
+const scratch = new Uint8Array(SPARSE_UID_PAGES.slotsPerPage * (1 + VARINT_BYTES_MAX));
 
 /** An encoded page with its hash. */
 export interface CounterPage {

@@ -34,6 +34,8 @@ export interface AllocatorOptions {
   readonly raiseAheadMs?: number | undefined;
   /** The previous owner's counters. Without them, every counter starts at `base`. */
   readonly installed?: CounterPages | undefined;
+  /** Whether the cluster level allows SPARSE_UID_PAGES. By default it does not. */
+  readonly mayBeSparse?: (() => boolean) | undefined;
   readonly clock: Clock;
   readonly raiser: RaiseScheduler;
 }
@@ -76,10 +78,10 @@ export class SectionAllocator {
   #dueAt: bigint;
 
   constructor(options: AllocatorOptions) {
-    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection, clock } = options;
+    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection, mayBeSparse, clock } = options;
     this.section = options.section;
     this.epoch = options.epoch;
-    this.#counters = new SectionCounters({ uidCount, base, maxSeq, epoch: this.epoch, installed, isKeySection });
+    this.#counters = new SectionCounters({ uidCount, base, maxSeq, epoch: this.epoch, installed, isKeySection, mayBeSparse });
     this.#prealloc = new Preallocator({ raiseBy, aheadMs: raiseAheadMs, trueMax: base, nowMs: clock.nowMs() });
     this.#callRate = new CallRate(clock.nowMs());
     this.#clock = clock;

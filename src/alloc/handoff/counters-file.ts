@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { mkdir, open, readFile, rename, rm } from 'node:fs/promises';
+import { type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { hasCode, messageOf } from '../../base/errors.js';
 import { type AllocId, type SectionId, toSectionId } from '../../model/ids.js';
@@ -12,8 +12,11 @@ import { CounterAssembler } from './receiver.js';
 const FILE = 'counters';
 /** Starts the header line, which continues with the cluster id and the AllocSvr's id. */
 const MAGIC = 'seqsvr counters 1';
-/** A larger file is rejected as invalid. */
-const FILE_BYTES_MAX = 4 * 2 ** 30;
+/** The file is written and read in pieces of about this size, each of which takes a few milliseconds to encode or check. */
+const PIECE_BYTES = 32 * 1024;
+/** Computing a checksum is much faster, so it reads larger pieces. */
+const CHECKSUM_PIECE_BYTES = 1024 * 1024;
+const LENGTH_BYTES = 4;
 const SHA_BYTES = 32;
 
 /**
@@ -40,18 +43,10 @@ export class CountersFile implements SavedCounters {
     let written = 0;
     const file = await open(`${path}.new`, 'w');
     try {
-      const put = async (bytes: Uint8Array): Promise<void> => {
-        hash.update(bytes);
-        await file.writeFile(bytes);
-        written += bytes.length;
-      };
-      await put(Buffer.from(this.#header(clusterId)));
-      for (const each of sealed) {
-        const record = recordOf(each);
-        const length = Buffer.alloc(4);
-        length.writeUInt32LE(record.length);
-        await put(length);
-        await put(record);
+      for (const piece of piecesOf(this.#header(clusterId), sealed)) {
+        hash.update(piece);
+        await file.writeFile(piece);
+        written += piece.length;
       }
       await file.writeFile(hash.digest());
       await file.sync();
@@ -70,20 +65,20 @@ export class CountersFile implements SavedCounters {
 
   async load({ clusterId, uidCountOf }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedCounters[] | { readonly refused: string }> {
     const path = join(this.#folder, FILE);
-    let bytes: Buffer;
+    let file: FileHandle | undefined;
     try {
-      bytes = await readFile(path);
+      file = await open(path, 'r');
+      const end = (await file.stat()).size - SHA_BYTES;
+      if (!(await hasValidChecksum(file, end))) return { refused: `${path} is damaged or truncated` };
+      const head = Buffer.from(this.#header(clusterId));
+      if (!(await read(file, { at: 0, length: head.length })).equals(head))
+        return { refused: `${path} does not belong to AllocSvr ${this.#owner} in cluster ${clusterId}` };
+      return await readRecords(file, { start: head.length, end, uidCountOf });
     } catch (error) {
-      if (hasCode(error, 'ENOENT')) return [];
-      return { refused: `${path} cannot be read: ${messageOf(error)}` };
+      return hasCode(error, 'ENOENT') ? [] : { refused: `${path} cannot be read: ${messageOf(error)}` };
+    } finally {
+      await file?.close();
     }
-    if (bytes.length > FILE_BYTES_MAX) return { refused: `${path} is too large: ${bytes.length} bytes` };
-    const [content, sha] = [bytes.subarray(0, -SHA_BYTES), bytes.subarray(-SHA_BYTES)];
-    if (bytes.length < SHA_BYTES || !createHash('sha256').update(content).digest().equals(sha)) return { refused: `${path} is damaged or truncated` };
-    const head = Buffer.from(this.#header(clusterId));
-    if (!content.subarray(0, head.length).equals(head))
-      return { refused: `${path} does not belong to AllocSvr ${this.#owner} in cluster ${clusterId}` };
-    return sectionsIn(content.subarray(head.length), uidCountOf);
   }
 
   remove(): Promise<string | undefined> {
@@ -99,11 +94,27 @@ export class CountersFile implements SavedCounters {
   }
 }
 
+function* piecesOf(header: string, sealed: readonly SealedCounters[]): Generator<Buffer> {
+  let parts: Uint8Array[] = [Buffer.from(header)];
+  let sizeBytes = 0;
+  for (const each of sealed) {
+    const record = recordOf(each);
+    const length = Buffer.allocUnsafe(LENGTH_BYTES);
+    length.writeUInt32LE(record.length);
+    parts.push(length, record);
+    sizeBytes += record.length;
+    if (sizeBytes < PIECE_BYTES) continue;
+    yield Buffer.concat(parts);
+    [parts, sizeBytes] = [[], 0];
+  }
+  yield Buffer.concat(parts);
+}
+
 function recordOf(sealed: SealedCounters): Uint8Array {
   const { section, epoch, defaultSeq, trueMax, digest } = sealed;
   const pages = [...sealed.touchedPages()].map((page) => {
     const { bytes } = sealed.copyPage(page);
-    return { section, page, counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) };
+    return { section, page, isSparse: sealed.isSparse || undefined, counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) };
   });
   return PullResponse.encode({
     pages,
@@ -121,32 +132,59 @@ function recordOf(sealed: SealedCounters): Uint8Array {
   }).finish();
 }
 
-/** Decodes the records after the checksum has passed. Each is validated like counters from another AllocSvr. */
-function sectionsIn(content: Buffer, uidCountOf: (section: SectionId) => number): readonly SealedCounters[] | { readonly refused: string } {
+/** Returns fewer bytes if the file ends first. */
+async function read(file: FileHandle, { at, length }: { readonly at: number; readonly length: number }): Promise<Buffer> {
+  const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(length), 0, length, at);
+  return buffer.subarray(0, bytesRead);
+}
+
+/** Whether the bytes from `end` are the SHA-256 of those before it. */
+async function hasValidChecksum(file: FileHandle, end: number): Promise<boolean> {
+  if (end < 0) return false;
+  const hash = createHash('sha256');
+  for (let at = 0; at < end; at += CHECKSUM_PIECE_BYTES) hash.update(await read(file, { at, length: Math.min(CHECKSUM_PIECE_BYTES, end - at) }));
+  return hash.digest().equals(await read(file, { at: end, length: SHA_BYTES }));
+}
+
+/** Decodes the records in [start, end) after the checksum has passed. */
+async function readRecords(
+  file: FileHandle,
+  { start, end, uidCountOf }: { readonly start: number; readonly end: number; readonly uidCountOf: (section: SectionId) => number },
+): Promise<readonly SealedCounters[] | { readonly refused: string }> {
   const found: SealedCounters[] = [];
-  try {
-    for (let at = 0; at < content.length; ) {
-      const length = content.readUInt32LE(at);
-      const { pages, sealed } = PullResponse.decode(content.subarray(at + 4, at + 4 + length));
-      at += 4 + length;
-      for (const seal of sealed) {
-        const section = toSectionId(seal.section);
-        const epoch = epochFromWire(seal.epoch);
-        // The file is read before a table names the key slots. The digest covers the size that the record claims.
-        const { keySlotCount } = seal;
-        const assembler = new CounterAssembler({
-          section,
-          epoch,
-          uidCount: keySlotCount ?? uidCountOf(section),
-          isKeySection: keySlotCount !== undefined,
-        });
-        for (const { page, counters } of pages) assembler.add({ page, bytes: counters });
-        assembler.end({ epoch, defaultSeq: seqFromWire(seal.defaultSeq), trueMax: seqFromWire(seal.trueMax), digest: digestFromWire(seal.digest) });
-        found.push(assembler);
+  // `neededBytes` is the size of the next record, once its length has been read.
+  for (let at = start, neededBytes = LENGTH_BYTES; at < end; ) {
+    const piece = await read(file, { at, length: Math.min(end - at, Math.max(PIECE_BYTES, neededBytes)) });
+    if (piece.length < neededBytes) return { refused: `the file has an invalid record: it ends within the record at byte ${at}` };
+    for (let offset = 0; offset + LENGTH_BYTES <= piece.length; offset += neededBytes, at += neededBytes, neededBytes = LENGTH_BYTES) {
+      neededBytes = LENGTH_BYTES + piece.readUInt32LE(offset);
+      if (offset + neededBytes > piece.length) break;
+      try {
+        for (const sealed of sectionsIn(piece.subarray(offset + LENGTH_BYTES, offset + neededBytes), uidCountOf)) found.push(sealed);
+      } catch (error) {
+        return { refused: `the file has an invalid record: ${messageOf(error)}` };
       }
     }
-  } catch (error) {
-    return { refused: `the file has an invalid record: ${messageOf(error)}` };
   }
   return found;
+}
+
+/** Validates a record like counters from another AllocSvr. Throws if it is invalid. */
+function sectionsIn(record: Buffer, uidCountOf: (section: SectionId) => number): SealedCounters[] {
+  const { pages, sealed } = PullResponse.decode(record);
+  return sealed.map((seal) => {
+    const section = toSectionId(seal.section);
+    const epoch = epochFromWire(seal.epoch);
+    // The file is read before a table names the key slots. The digest covers the size that the record claims.
+    const { keySlotCount } = seal;
+    const assembler = new CounterAssembler({
+      section,
+      epoch,
+      uidCount: keySlotCount ?? uidCountOf(section),
+      isKeySection: keySlotCount !== undefined,
+    });
+    for (const { page, counters, isSparse } of pages) assembler.add({ page, bytes: counters, isSparse });
+    assembler.end({ epoch, defaultSeq: seqFromWire(seal.defaultSeq), trueMax: seqFromWire(seal.trueMax), digest: digestFromWire(seal.digest) });
+    return assembler;
+  });
 }

@@ -1,19 +1,21 @@
+import { assert } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import type { SeqError } from '../../base/errors.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
 import type { Random } from '../../base/random.js';
-import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
+import { FairQueue } from '../../base/scheduler.js';
+import { type AllocId, type Epoch, type SectionId, toSectionId } from '../../model/ids.js';
 import type { WindowRange } from '../../model/window.js';
 import type { Assignment } from '../../store/client/client.js';
 import type { SealedCounters } from '../counters/counters.js';
-import type { OwnedSections } from '../counters/owned-sections.js';
+import type { OwnedSections, SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
+import { WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
-/** Key sections are decoded as they are installed, so further ones wait for a later turn of the event loop. */
-const KEY_INSTALLS_PER_TURN_MAX = 2;
+const ALL_SECTIONS: readonly SectionRange[] = [{ firstSection: toSectionId(0), sectionCount: Number.POSITIVE_INFINITY }];
 
 interface HandoffCoordinatorOptions {
   readonly id: AllocId;
@@ -27,6 +29,8 @@ interface HandoffCoordinatorOptions {
   readonly isKeySection?: (section: SectionId) => boolean;
   /** Seals the allocators synchronously and starts to release them. */
   readonly seal: (allocators: readonly SectionAllocator[]) => void;
+  /** Resolves when another batch may be sealed. By default it always may. */
+  readonly waitForReleases?: () => Promise<void>;
   /** Keeps the counters over a clean stop without a successor. If `undefined`, uids skip numbers after such a stop. */
   readonly saved: SavedCounters | undefined;
 }
@@ -51,23 +55,34 @@ export class HandoffCoordinator {
   readonly #receiver: HandoffReceiver;
   #hasRestored = false;
   #isStopped = false;
-  /** Key sections installed in this turn of the event loop. */
-  #keyInstallCount = 0;
-  readonly #installing = new Map<SectionId, { readonly epoch: number; readonly done: Promise<void> }>();
+  readonly #turns: FairQueue;
+  /** The sections that await their counters, and since when. */
+  readonly #installing = new Map<SectionId, number>();
+  /** Those of them for which calls are waiting. */
+  readonly #waiters = new Map<SectionId, { readonly done: Promise<void>; readonly wake: () => void }>();
+  /** The sections to try next. Those with waiting calls have their own queue, so they do not wait behind thousands. */
+  readonly #due = new Set<SectionId>();
+  readonly #urgent = new Set<SectionId>();
 
   constructor(options: HandoffCoordinatorOptions) {
     const { clock, random, sections, pull, uidCountOf, observe } = options;
     this.#options = options;
+    this.#turns = new FairQueue(clock, WORK_PER_TURN);
     const broken = new EventThrottle({ clock });
     this.sender = new HandoffSender({
       clock,
-      // Do not open an unused section here. It has no counters and is released separately.
-      allocatorOf: (section) => sections.at(section),
+      // An unused section is opened only if it is leaving and was not given up, which is how short gaps move.
+      allocatorOf: (section) => (sections.isLeaving(section) ? sections.get(section) : undefined),
       isLeavingTo: (section, allocId) => sections.isLeavingTo(section, allocId),
       seal: (allocators) => {
         if (allocators.length > 0) options.seal(allocators);
       },
-      onDropped: () => this.#checkRestored(),
+      waitForReleases: async () => options.waitForReleases?.(),
+      isAwaited: (section) => this.isInstalling(section),
+      onDropped: (sectionCount) => {
+        if (sectionCount > 0 && !this.#isStopped) observe({ type: 'handoffUnfinished', stage: 'fetch', sectionCount });
+        this.#checkRestored();
+      },
     });
     this.#receiver = new HandoffReceiver({
       clock,
@@ -75,6 +90,7 @@ export class HandoffCoordinator {
       pull,
       uidCountOf,
       isKeySection: options.isKeySection,
+      onReady: (section) => this.#enqueue(this.#waiters.has(section) ? this.#urgent : this.#due, section),
       onStreamError: (address: string, error: SeqError) =>
         broken.emit((leftOutCount) => observe({ type: 'handoffBroken', address, error, leftOutCount })),
     });
@@ -87,21 +103,48 @@ export class HandoffCoordinator {
     if ('refused' in found) return observe({ type: 'countersRefused', why: found.refused });
     if (found.length === 0) return;
     observe({ type: 'countersFound', sectionCount: found.length });
-    for (const sealed of found) this.sender.keep(sealed, { isRestored: true });
+    for (const sealed of found) {
+      this.sender.keep(sealed, { isRestored: true });
+      await this.#turns.admit();
+    }
     this.#hasRestored = true;
   }
 
-  /** Starts the handoffs of a newly adopted table. `epochOf` returns a section's epoch in that table. */
-  adopted({ incoming }: Pick<Assignment, 'incoming'>, epochOf: (section: SectionId) => Epoch): void {
-    this.sender.adopted(epochOf);
-    const { sections } = this.#options;
-    for (const section of sections.awaitedSections()) this.#begin(section);
-    this.#receiver.expect(incoming, (section) => sections.awaited(section) !== undefined);
+  /**
+   * Starts the handoffs of a newly adopted table. `epochOf` returns a section's epoch in that table, and `changed` has
+   * the sections in which it may differ from the previous one.
+   */
+  adopted({ incoming }: Pick<Assignment, 'incoming'>, epochOf: (section: SectionId) => Epoch, changed = ALL_SECTIONS): void {
+    this.sender.adopted(epochOf, changed);
+    const { sections, clock } = this.#options;
+    const nowMs = clock.nowMs();
+    for (const section of sections.awaitedSections()) {
+      if (!this.#installing.has(section)) this.#installing.set(section, nowMs);
+      this.#enqueue(this.#due, section);
+    }
+    this.#receiver.expect(incoming, (section) => this.isInstalling(section));
   }
 
-  /** Resolves when the section opens, with or without counters. Returns `undefined` if it awaits no handoff. */
+  /** Whether the section awaits the counters of its previous owner. */
+  isInstalling(section: SectionId): boolean {
+    return !this.#isStopped && this.#options.sections.awaited(section) !== undefined;
+  }
+
+  /**
+   * Installs the section ahead of others, and resolves when it opens, with or without counters. Returns `undefined` if
+   * it awaits no handoff.
+   */
   installing(section: SectionId): Promise<void> | undefined {
-    return this.#installing.get(section)?.done;
+    if (!this.isInstalling(section)) return undefined;
+    if (!this.#waiters.has(section)) {
+      let wake = (): void => {};
+      const done = new Promise<void>((resolve) => {
+        wake = resolve;
+      });
+      this.#waiters.set(section, { done, wake });
+      this.#enqueue(this.#urgent, section);
+    }
+    return this.#waiters.get(section)?.done;
   }
 
   /** Sections that wait for their counters. */
@@ -112,6 +155,8 @@ export class HandoffCoordinator {
   stop(): void {
     this.#isStopped = true;
     this.#receiver.stop();
+    this.#installing.clear();
+    for (const { wake } of this.#waiters.values()) wake();
   }
 
   #checkRestored(): void {
@@ -126,41 +171,43 @@ export class HandoffCoordinator {
     if (why !== undefined) this.#options.observe({ type: 'countersRefused', why });
   }
 
-  #begin(section: SectionId): void {
-    const range = this.#options.sections.awaited(section);
-    if (range === undefined || this.#installing.get(section)?.epoch === range.epoch) return;
-    const done = this.#install(section, range).finally(() => {
-      if (this.#installing.get(section)?.epoch === range.epoch) this.#installing.delete(section);
-    });
-    this.#installing.set(section, { epoch: range.epoch, done });
+  /** A queue that is not empty is being processed. */
+  #enqueue(queue: Set<SectionId>, section: SectionId): void {
+    const isIdle = queue.size === 0;
+    queue.add(section);
+    if (isIdle) void this.#process(queue);
   }
 
-  async #install(section: SectionId, { epoch, base, handoff }: WindowRange): Promise<void> {
-    if (handoff === undefined) return;
+  async #process(queue: Set<SectionId>): Promise<void> {
+    for (const section of queue) {
+      await this.#turns.admit();
+      queue.delete(section);
+      if (this.#isStopped) return;
+      const range = this.#options.sections.awaited(section);
+      if (range !== undefined && this.#install(section, range) === 'pending') continue;
+      this.#installing.delete(section);
+      this.#waiters.get(section)?.wake();
+      this.#waiters.delete(section);
+    }
+  }
+
+  /** Opens the section, with or without counters, unless they are still being fetched. */
+  #install(section: SectionId, { epoch, base, handoff }: WindowRange): 'opened' | 'pending' {
+    assert(handoff !== undefined, 'an awaited section has a handoff');
     const { clock, sections, observe, id } = this.#options;
-    const startMs = clock.nowMs();
     const own = this.sender.take(section, handoff.epoch);
     // A stale file does not match the committed digest.
     const ours = own?.digest === handoff.digest ? own : undefined;
-    const found = handoff.from === id ? ours : await this.#receiver.take(section, handoff, handoff.fromAddress);
+    const found = handoff.from === id ? ours : this.#receiver.take(section, handoff);
+    if (found === 'pending') return found;
     // The digest does not cover trueMax, and numbers above `base` belong to this epoch.
     const counters = found !== undefined && found.trueMax <= base ? found : undefined;
-    if (counters?.isKeySection === true) await this.#admitKeyInstall();
-    if (this.#isStopped) return;
-    // install() refuses if the epoch has ended or was opened meanwhile: counters must precede the first answer.
-    if (!sections.install(section, epoch, counters)) return;
-    const tookMs = clock.nowMs() - startMs;
+    sections.install(section, epoch, counters);
+    // This epoch has opened, so nobody can use the retained counters any more.
+    if (own !== undefined) this.sender.forget(section);
+    const tookMs = clock.nowMs() - (this.#installing.get(section) ?? clock.nowMs());
     if (counters === undefined) observe({ type: 'handoffFellBack', section, epoch, from: handoff.from, tookMs });
     else observe({ type: 'handoffInstalled', section, epoch, from: handoff.from, pageCount: [...counters.touchedPages()].length, tookMs });
-  }
-
-  async #admitKeyInstall(): Promise<void> {
-    const { clock } = this.#options;
-    while (this.#keyInstallCount >= KEY_INSTALLS_PER_TURN_MAX) await new Promise<void>((resolve) => clock.defer(resolve));
-    this.#keyInstallCount += 1;
-    if (this.#keyInstallCount > 1) return;
-    clock.defer(() => {
-      this.#keyInstallCount = 0;
-    });
+    return 'opened';
   }
 }

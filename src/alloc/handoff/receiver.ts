@@ -3,14 +3,23 @@ import { type Clock, sleep } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { type Epoch, type SectionId, type Seq, toSectionId } from '../../model/ids.js';
-import type { Handoff, IncomingRange } from '../../model/window.js';
+import type { IncomingRange, WindowRange } from '../../model/window.js';
 import type { SealedCounters } from '../counters/counters.js';
-import { checkPage, type CounterPage, digestOf, hashPage, KEY_PAGES, type PageFormat, slotCountOf, UID_PAGES } from '../counters/page.js';
+import { rangeAt } from '../counters/owned-sections.js';
+import { checkPage, type CounterPage, digestOf, formatOf, hashPage, slotCountOf } from '../counters/page.js';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from './limits.js';
 
-/** The sections of one pull are sealed together, so a smaller pull pauses each of them for less time. */
-const SECTIONS_PER_PULL = 32;
-/** How long a released section waits for its counters. It then starts from the trueMax in the release. */
+/**
+ * How long a released section waits for its counters while their holder delivers none. It then starts from the trueMax
+ * in the release.
+ */
 export const INSTALL_LIMIT_MS = 1_000;
+/** That wait is counted in timer ticks, so that a pause of this process does not count against the holder. */
+const TICK_MS = 100;
+/** The size that a pull aims at. An owner before release 0.3.0 seals all sections of a pull at once. */
+const PULL_BYTES = 8 * BATCH_BYTES;
+/** The most by which a pull may be larger than the previous one, whose sections may not have been typical. */
+const PULL_GROWTH_MAX = 4;
 /** Timeout of one stream, so that a hanging owner cannot block other handoffs for ever. */
 const PULL_LIMIT_MS = 10_000;
 const RETRY_BASE_MS = 20;
@@ -28,6 +37,8 @@ interface PulledPage {
   readonly section: SectionId;
   readonly page: number;
   readonly bytes: Uint8Array;
+  /** Whether the page is one of SPARSE_UID_PAGES. */
+  readonly isSparse?: boolean | undefined;
 }
 
 /** The untrusted summary that follows a section's pages. */
@@ -60,6 +71,18 @@ interface HandoffReceiverOptions {
   readonly isKeySection?: ((section: SectionId) => boolean) | undefined;
   /** Reports a failed stream for logging. */
   readonly onStreamError: (address: string, error: SeqError) => void;
+  /** Called when take() has a result for a section for which it returned 'pending'. */
+  readonly onReady?: (section: SectionId) => void;
+}
+
+type Handoff = NonNullable<WindowRange['handoff']>;
+
+/** An AllocSvr from which counters are being pulled. */
+interface Source {
+  /** The released sections that wait for its counters, oldest first, with the tick at which each began to wait. */
+  readonly released: Map<SectionId, { readonly handoff: Handoff; readonly sinceTick: number }>;
+  /** The tick at which it last delivered the counters of a released section. */
+  progressTick: number;
 }
 
 /**
@@ -71,9 +94,12 @@ export class HandoffReceiver {
   readonly #assemblers = new Map<SectionId, CounterAssembler>();
   /** A range may hold very many unused sections, so it is never expanded. */
   #incoming: readonly IncomingRange[] = [];
-  readonly #pulling = new Map<string, Promise<void>>();
-  /** Callbacks that wait for a section's trailer. */
-  readonly #trailerWaiters = new Map<SectionId, () => void>();
+  /** By address. An entry exists while its loop runs. */
+  readonly #sources = new Map<string, Source>();
+  /** The released sections whose counters did not arrive in time, with the epoch of those counters. */
+  readonly #expired = new Map<SectionId, Epoch>();
+  #tick = 0;
+  #cancelTick: (() => void) | undefined;
   readonly #stopped = new AbortController();
 
   constructor(options: HandoffReceiverOptions) {
@@ -84,40 +110,37 @@ export class HandoffReceiver {
   expect(incoming: readonly IncomingRange[], isAwaited: (section: SectionId) => boolean): void {
     this.#incoming = incoming;
     for (const [section, { epoch }] of this.#assemblers) {
-      const covers = (range: IncomingRange): boolean => section >= range.firstSection && section < range.firstSection + range.sectionCount;
-      if (!isAwaited(section) && incoming.find(covers)?.epoch !== epoch) this.#assemblers.delete(section);
+      if (!isAwaited(section) && rangeAt(incoming, section)?.epoch !== epoch) this.#assemblers.delete(section);
     }
-    for (const { fromAddress } of incoming) this.#start(fromAddress);
+    for (const { fromAddress } of incoming) this.#sourceAt(fromAddress);
   }
 
   /**
-   * Returns the counters that match `handoff`, or `undefined` if they do not arrive within INSTALL_LIMIT_MS, in which
-   * case the section starts from its base for good. The receiver drops its copy either way.
+   * Returns the counters that match `handoff`, or 'pending' while they are being fetched. Returns `undefined` if they
+   * did not arrive in time, in which case the section starts from its base for good. A result is returned only once.
    */
-  async take(section: SectionId, handoff: Handoff, fromAddress: string | undefined): Promise<SealedCounters | undefined> {
-    const { clock, random } = this.#options;
-    const deadlineMs = clock.nowMs() + INSTALL_LIMIT_MS;
-    try {
-      for (let attempt = 0; !this.#stopped.signal.aborted; attempt += 1) {
-        const ready = this.#verifiedCopy(section, handoff);
-        if (ready !== undefined) return ready;
-        // A complete copy that does not match the committed digest is useless.
-        if (this.#isComplete(section, handoff.epoch)) this.#assemblers.delete(section);
-        const leftMs = deadlineMs - clock.nowMs();
-        if (leftMs <= 0 || fromAddress === undefined) return undefined;
-        // Back off, so that an owner that sends useless counters is not polled in a tight loop.
-        const pauseMs = attempt === 0 ? 0 : backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS });
-        if (attempt > 0) await sleep(clock, Math.min(leftMs, pauseMs), this.#stopped.signal);
-        await this.#fetch(fromAddress, section, handoff, { attempt, leftMs: leftMs - pauseMs });
-      }
-      return undefined;
-    } finally {
+  take(section: SectionId, handoff: Handoff): SealedCounters | undefined | 'pending' {
+    const ready = this.#verifiedCopy(section, handoff);
+    const isExpired = this.#expired.get(section) === handoff.epoch;
+    if (ready !== undefined || isExpired || handoff.fromAddress === undefined) {
       this.#assemblers.delete(section);
+      this.#expired.delete(section);
+      return ready;
     }
+    // A complete copy that does not match the committed digest is useless.
+    if (this.#isComplete(section, handoff.epoch)) this.#assemblers.delete(section);
+    const { released } = this.#sourceAt(handoff.fromAddress);
+    if (released.get(section)?.handoff.epoch !== handoff.epoch) {
+      released.delete(section);
+      released.set(section, { handoff, sinceTick: this.#tick });
+    }
+    this.#cancelTick ??= this.#options.clock.after(TICK_MS, () => this.#onTick());
+    return 'pending';
   }
 
   stop(): void {
     this.#stopped.abort(new SeqError('CLOSED', 'the AllocSvr is stopping'));
+    this.#cancelTick?.();
   }
 
   /** Only the digest authenticates counters. Their origin proves nothing. */
@@ -126,51 +149,58 @@ export class HandoffReceiver {
     return assembler?.epoch === epoch && assembler.isComplete && assembler.digest === digest ? assembler : undefined;
   }
 
-  /** Fetches one released section, by waiting for the current stream or by opening another. */
-  async #fetch(address: string, section: SectionId, { epoch }: Handoff, { attempt, leftMs }: { attempt: number; leftMs: number }): Promise<void> {
-    const { clock } = this.#options;
-    const limit = new AbortController();
-    const cancel = clock.after(leftMs, () => limit.abort());
-    try {
-      const running = this.#pulling.get(address);
-      // The stream may continue with other sections, so wait only for this section's trailer.
-      const completed = new Promise<void>((resolve) => this.#trailerWaiters.set(section, resolve));
-      if (running !== undefined && attempt === 0) await Promise.race([running, completed, sleep(clock, leftMs, limit.signal)]);
-      else await this.#pullOnce(address, [{ section, epoch }], AbortSignal.any([limit.signal, this.#stopped.signal]));
-    } finally {
-      cancel();
-      this.#trailerWaiters.delete(section);
+  /** Gives up on the released sections whose holder has delivered nothing for INSTALL_LIMIT_MS. */
+  #onTick(): void {
+    this.#tick += 1;
+    this.#cancelTick = undefined;
+    for (const { released, progressTick } of this.#sources.values()) {
+      for (const [section, { handoff, sinceTick }] of released) {
+        if ((this.#tick - Math.max(sinceTick, progressTick)) * TICK_MS < INSTALL_LIMIT_MS) break;
+        released.delete(section);
+        this.#expired.set(section, handoff.epoch);
+        this.#options.onReady?.(section);
+      }
+      if (released.size > 0) this.#cancelTick ??= this.#options.clock.after(TICK_MS, () => this.#onTick());
     }
   }
 
-  #start(address: string): void {
-    if (this.#pulling.has(address) || this.#stopped.signal.aborted) return;
-    const running = this.#pullAll(address).finally(() => this.#pulling.delete(address));
-    this.#pulling.set(address, running);
+  #sourceAt(address: string): Source {
+    const known = this.#sources.get(address);
+    if (known !== undefined) return known;
+    const source: Source = { released: new Map(), progressTick: 0 };
+    this.#sources.set(address, source);
+    void this.#pullAll(address, source);
+    return source;
   }
 
-  /** Pulls all incoming sections of one owner in batches, and retries a failed batch. */
-  async #pullAll(address: string): Promise<void> {
+  /** Pulls all missing sections of one owner, and sizes each pull by the bytes that the previous one brought. */
+  async #pullAll(address: string, source: Source): Promise<void> {
     const { clock, random } = this.#options;
-    for (let attempt = 0; !this.#stopped.signal.aborted; ) {
-      const missing = this.#nextPull(address);
-      if (missing.length === 0) return;
-      const succeeded = await this.#pullOnce(address, missing, this.#stopped.signal);
-      const isDone = succeeded && missing.every(({ section, epoch }) => this.#isComplete(section, epoch));
-      attempt = isDone ? 0 : attempt + 1;
-      if (!isDone) await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), this.#stopped.signal);
+    // Let the caller list its sections first.
+    await Promise.resolve();
+    for (let attempt = 0, count = BATCH_SECTIONS_MIN; !this.#stopped.signal.aborted; ) {
+      const missing = this.#nextPull(address, source, count);
+      if (missing.length === 0) break;
+      const { isBroken, sectionCount, sizeBytes } = await this.#pullOnce(address, source, missing);
+      const fitting = isBroken ? 0 : Math.floor(sectionCount * Math.min(PULL_GROWTH_MAX, PULL_BYTES / sizeBytes));
+      count = Math.min(BATCH_SECTIONS_MAX, Math.max(BATCH_SECTIONS_MIN, fitting));
+      attempt = sectionCount > 0 ? 0 : attempt + 1;
+      // Back off, so that an owner that sends nothing useful is not polled in a tight loop.
+      if (attempt > 0) await sleep(clock, backoffMs(random, { attempt, baseMs: RETRY_BASE_MS, maxMs: RETRY_MAX_MS }), this.#stopped.signal);
     }
+    this.#sources.delete(address);
   }
 
-  /** The first incoming sections of one owner whose counters are still missing. */
-  #nextPull(address: string): readonly Omit<PullSection, 'has'>[] {
+  /** Up to `count` sections of one owner whose counters are missing. Released ones go first, because nobody serves them. */
+  #nextPull(address: string, { released }: Source, count: number): readonly Omit<PullSection, 'has'>[] {
     const missing: Omit<PullSection, 'has'>[] = [];
+    for (const [section, { handoff }] of released) if (missing.push({ section, epoch: handoff.epoch }) === count) return missing;
     for (const { firstSection, sectionCount, epoch, fromAddress } of this.#incoming) {
       if (fromAddress !== address) continue;
       for (let offset = 0; offset < sectionCount; offset += 1) {
         const section = toSectionId(firstSection + offset);
-        if (!this.#isComplete(section, epoch)) missing.push({ section, epoch });
-        if (missing.length === SECTIONS_PER_PULL) return missing;
+        if (!this.#isComplete(section, epoch) && !released.has(section)) missing.push({ section, epoch });
+        if (missing.length === count) return missing;
       }
     }
     return missing;
@@ -181,38 +211,57 @@ export class HandoffReceiver {
     return assembler?.epoch === epoch && assembler.isComplete;
   }
 
-  /** Pulls over one stream. Returns false if it fails, but keeps the pages received so far. */
+  /** Pulls over one stream, and counts the sections that it completed. If it fails, the pages received so far are kept. */
   async #pullOnce(
     address: string,
-    sections: readonly { readonly section: SectionId; readonly epoch: Epoch }[],
-    signal: AbortSignal,
-  ): Promise<boolean> {
+    source: Source,
+    sections: readonly Omit<PullSection, 'has'>[],
+  ): Promise<{ readonly isBroken: boolean; readonly sectionCount: number; readonly sizeBytes: number }> {
     const wanted = sections.map(({ section, epoch }) => ({ section, epoch, has: this.#hashesOf(section, epoch) }));
     const requested = new Map(sections.map(({ section, epoch }) => [section, epoch]));
+    const outcome = { isBroken: false, sectionCount: 0, sizeBytes: 0 };
     const limit = new AbortController();
     const cancel = this.#options.clock.after(PULL_LIMIT_MS, () => limit.abort());
+    const handlers: PullHandlers = {
+      onPages: (pages) => {
+        for (const page of pages) {
+          this.#addPage(page, requested.get(page.section));
+          outcome.sizeBytes += page.bytes.length;
+        }
+      },
+      onSealed: (seals) => {
+        for (const seal of seals) {
+          this.#addTrailer(seal, requested.get(seal.section));
+          // The section may be installed now, so nothing more is accepted for it.
+          requested.delete(seal.section);
+          if (this.#acceptCopy(seal.section, source)) outcome.sectionCount += 1;
+        }
+      },
+    };
     try {
-      await this.#options.pull(
-        address,
-        wanted,
-        {
-          onPages: (pages) => {
-            for (const page of pages) this.#addPage(page, requested.get(page.section));
-          },
-          onSealed: (seals) => {
-            for (const seal of seals) this.#addTrailer(seal, requested.get(seal.section));
-          },
-        },
-        AbortSignal.any([signal, limit.signal]),
-      );
-      return true;
+      await this.#options.pull(address, wanted, handlers, AbortSignal.any([this.#stopped.signal, limit.signal]));
     } catch (error) {
       if (!SeqError.is(error)) throw error;
-      if (!signal.aborted) this.#options.onStreamError(address, error);
-      return false;
+      if (!this.#stopped.signal.aborted) this.#options.onStreamError(address, error);
+      outcome.isBroken = true;
     } finally {
       cancel();
     }
+    return outcome;
+  }
+
+  /** Reports the complete copy of a released section. Drops it and returns false if it has the wrong digest. */
+  #acceptCopy(section: SectionId, source: Source): boolean {
+    const handoff = source.released.get(section)?.handoff;
+    if (handoff === undefined) return true;
+    if (this.#verifiedCopy(section, handoff) === undefined) {
+      this.#assemblers.delete(section);
+      return false;
+    }
+    source.released.delete(section);
+    source.progressTick = this.#tick;
+    this.#options.onReady?.(section);
+    return true;
   }
 
   /** Throws PROTOCOL for an unrequested or out-of-range page, which keeps memory bounded. */
@@ -225,7 +274,6 @@ export class HandoffReceiver {
   #addTrailer(seal: PulledTrailer, epoch: Epoch | undefined): void {
     if (epoch === undefined) throw new SeqError('PROTOCOL', `received an unrequested trailer of section ${seal.section}`);
     this.#assemble(seal.section, epoch, (assembler) => assembler.end(seal));
-    this.#trailerWaiters.get(seal.section)?.();
   }
 
   /** Applies `act` to the section's assembler. If `act` throws, the copy is dropped and starts again. */
@@ -264,7 +312,8 @@ export class CounterAssembler implements SealedCounters {
   readonly epoch: Epoch;
   readonly uidCount: number;
   readonly isKeySection: boolean;
-  readonly #format: PageFormat;
+  /** Set by the first page. All pages have the same format. */
+  isSparse = false;
   readonly #pages = new Map<number, ReceivedPage>();
   #trailer: Trailer | undefined;
 
@@ -278,7 +327,6 @@ export class CounterAssembler implements SealedCounters {
     this.epoch = options.epoch;
     this.uidCount = options.uidCount;
     this.isKeySection = options.isKeySection ?? false;
-    this.#format = this.isKeySection ? KEY_PAGES : UID_PAGES;
   }
 
   /** Whether the trailer has arrived, after which the counters are immutable. */
@@ -299,13 +347,16 @@ export class CounterAssembler implements SealedCounters {
   }
 
   /** Adds or replaces a page. Throws PROTOCOL if it is invalid. */
-  add({ page, bytes: given }: { readonly page: number; readonly bytes: Uint8Array }): void {
+  add({ page, bytes: given, isSparse = false }: Omit<PulledPage, 'section'>): void {
     if (this.#trailer !== undefined) throw this.#protocolError(`page ${page} after the trailer`);
-    const slotCount = slotCountOf({ uidCount: this.uidCount, page }, this.#format);
-    if (slotCount === 0) throw this.#protocolError(`page ${page} of ${Math.ceil(this.uidCount / this.#format.slotsPerPage)}`);
-    const distanceMax = checkPage(given, slotCount, this.#format);
+    if (isSparse !== this.isSparse && (this.#pages.size > 0 || this.isKeySection)) throw this.#protocolError(`page ${page} in the wrong format`);
+    this.isSparse = isSparse;
+    const format = formatOf(this);
+    const slotCount = slotCountOf({ uidCount: this.uidCount, page }, format);
+    if (slotCount === 0) throw this.#protocolError(`page ${page} of ${Math.ceil(this.uidCount / format.slotsPerPage)}`);
+    const distanceMax = checkPage(given, slotCount, format);
     // Copy the bytes, which may be a view that keeps a much larger buffer alive.
-    const bytes = Uint8Array.from(given);
+    const bytes = new Uint8Array(given);
     this.#pages.set(page, { bytes, hash: hashPage(bytes), distanceMax });
   }
 
@@ -319,7 +370,7 @@ export class CounterAssembler implements SealedCounters {
     const found =
       pages.length === 0
         ? undefined
-        : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) }, this.#format);
+        : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) }, formatOf(this));
     if (found !== digest) throw this.#protocolError(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
     this.#trailer = trailer;
   }

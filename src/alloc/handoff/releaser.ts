@@ -4,11 +4,11 @@ import { optional, SeqError } from '../../base/errors.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { appendRange } from '../../model/window.js';
-import { RELEASES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import type { Assignment, ReleasedRun, ReleaseOutcome, StoreCall } from '../../store/client/client.js';
-import type { IdleRange } from '../counters/owned-sections.js';
+import { bySection, type IdleRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
+import { BATCH_SECTIONS_MAX } from './limits.js';
 
 /** Total timeout of one request. The identical request is then retried. */
 const REQUEST_TIMEOUT_MS = 1_000;
@@ -35,7 +35,7 @@ export interface ReleaseBatch {
   readonly idle: readonly IdleRange[];
 }
 
-/** Releases sections in large sequential requests, and retries each until the store answers. */
+/** Releases sections in sequential requests of at most BATCH_SECTIONS_MAX ranges, and retries each until the store answers. */
 export class Releaser {
   readonly #options: ReleaserOptions;
   readonly #failures: EventThrottle;
@@ -53,20 +53,25 @@ export class Releaser {
   release(sealed: readonly SectionAllocator[]): void {
     if (sealed.length === 0) return;
     for (const allocator of sealed) assert(!allocator.isOpen, 'only a sealed section is released');
-    this.#waiting.push(...sealed);
+    this.#waiting = this.#waiting.concat(sealed);
     this.#running ??= this.#run();
   }
 
   /** Releases ranges that were given up for good, so every retry sends the same values. */
   releaseIdle(ranges: readonly IdleRange[]): void {
     if (ranges.length === 0) return;
-    this.#idle.push(...ranges);
+    this.#idle = this.#idle.concat(ranges);
     this.#running ??= this.#run();
   }
 
   /** Resolves when all queued releases are answered, or after stop(). */
   async idle(): Promise<void> {
     await this.#running;
+  }
+
+  /** Resolves when less than a full batch is queued, so that sections are not sealed long before their release. */
+  async room(): Promise<void> {
+    if (this.#waiting.length >= BATCH_SECTIONS_MAX) await this.#running;
   }
 
   get isRunning(): boolean {
@@ -83,7 +88,7 @@ export class Releaser {
     while (this.#waiting.length + this.#idle.length > 0 && !this.#abort.signal.aborted) {
       const batch = this.#nextBatch();
       const idle = batch.idle.map(({ base, ...range }) => ({ ...range, trueMax: base }));
-      const releases = [...idle, ...toRanges(batch.sealed)].sort((one, other) => one.firstSection - other.firstSection);
+      const releases = [...idle, ...toRanges(batch.sealed)].sort(bySection);
       // Stop retrying once the table no longer assigns us any of these sections.
       const isOver = (): boolean => batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
       const outcome = await this.#retry((call) => this.#options.release(releases, call), isOver);
@@ -100,10 +105,15 @@ export class Releaser {
     this.#running = undefined;
   }
 
-  /** Fills one request. Idle ranges go first, because they cover many sections and need no copy. */
+  /** Fills one request from both queues in section order, so that released neighbours stay one range of the routing table. */
   #nextBatch(): ReleaseBatch {
-    const idle = this.#idle.splice(0, RELEASES_PER_REQUEST_MAX);
-    return { idle, sealed: this.#waiting.splice(0, RELEASES_PER_REQUEST_MAX - idle.length) };
+    let [idleCount, sealedCount] = [0, 0];
+    while (idleCount + sealedCount < BATCH_SECTIONS_MAX) {
+      const idleAt = this.#idle[idleCount]?.firstSection ?? Number.POSITIVE_INFINITY;
+      if (idleAt < (this.#waiting[sealedCount]?.section ?? Number.POSITIVE_INFINITY)) idleCount += 1;
+      else sealedCount += 1;
+    }
+    return { idle: this.#idle.splice(0, idleCount), sealed: this.#waiting.splice(0, sealedCount) };
   }
 
   /** Retries until the store answers. Returns `undefined` after stop(), or once `isOver` returns true. */

@@ -1,12 +1,17 @@
 import type { Clock } from '../../base/clock.js';
+import { FairQueue } from '../../base/scheduler.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import type { SealedCounters } from '../counters/counters.js';
+import { keysIn, type SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, WORK_PER_TURN } from './limits.js';
 
-/** How long sealed counters stay available after the next epoch has begun. */
+/** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
 /** Approximate size of one message. */
 const CHUNK_BYTES = 64 * 1024;
+/** Approximate size of a trailer on the wire. */
+const TRAILER_BYTES = 64;
 
 /** A successor's request for counters. */
 export interface Pull {
@@ -15,7 +20,7 @@ export interface Pull {
 }
 
 export interface CounterChunk {
-  readonly pages: readonly { readonly section: SectionId; readonly page: number; readonly bytes: Uint8Array }[];
+  readonly pages: readonly { readonly section: SectionId; readonly page: number; readonly bytes: Uint8Array; readonly isSparse?: boolean }[];
   readonly sealed: readonly SealedCounters[];
   readonly refused: readonly SectionId[];
 }
@@ -32,8 +37,12 @@ interface Kept {
   readonly isRestored: boolean;
   /** A successor has fetched the complete counters. */
   isFetched: boolean;
-  /** The table has the section in a later epoch. */
-  isClaimed: boolean;
+}
+
+/** An open section and the hashes of the pages that its successor has. */
+interface Copied {
+  readonly allocator: SectionAllocator;
+  readonly sent: Map<number, Uint8Array>;
 }
 
 interface HandoffSenderOptions {
@@ -44,21 +53,32 @@ interface HandoffSenderOptions {
   readonly isLeavingTo: (section: SectionId, allocId: AllocId) => boolean;
   /** Seals the allocators synchronously and starts to release them. */
   readonly seal: (allocators: readonly SectionAllocator[]) => void;
-  /** Called after retained counters are dropped. */
-  readonly onDropped: () => void;
+  /** Resolves when few enough sealed sections wait for their release that another batch may be sealed. */
+  readonly waitForReleases?: () => Promise<void>;
+  /** Whether this AllocSvr itself has yet to install the section's counters. */
+  readonly isAwaited?: (section: SectionId) => boolean;
+  /** Called after retained counters are dropped, with the number of sections that no successor had fetched. */
+  readonly onDropped: (unfetchedCount: number) => void;
 }
 
 /**
- * The owner's side of a handoff. It copies the counters while still serving them, seals all sections of the pull at
- * once, and then sends the changed pages and the digest. It retains sealed counters for a while in case the successor's
- * stream fails, and also offers the counters that a previous incarnation saved.
+ * The owner's side of a handoff. For each batch of a pull, it copies the counters while still serving them, seals all
+ * sections at once, and then sends the changed pages and the digest. It retains sealed counters for a while in case the
+ * successor's stream fails, and also offers the counters that a previous incarnation saved.
  */
 export class HandoffSender {
   readonly #options: HandoffSenderOptions;
+  readonly #turns: FairQueue;
   readonly #kept = new Map<SectionId, Kept>();
+  /** The retained sections whose next epoch has not begun. */
+  readonly #unclaimed = new Map<SectionId, Kept>();
+  #restoredCount = 0;
+  /** Counts the sections that were fetched for the first time, to tell whether a successor is making progress. */
+  #fetchedCount = 0;
 
   constructor(options: HandoffSenderOptions) {
     this.#options = options;
+    this.#turns = new FairQueue(options.clock, WORK_PER_TURN);
   }
 
   /** Counters that this incarnation sealed and that no successor has completely fetched yet. */
@@ -68,30 +88,40 @@ export class HandoffSender {
 
   /** Counters that must outlive this process. Until the next epoch begins, a successor that has them may stop too. */
   get unclaimed(): SealedCounters[] {
-    return this.#keptWhere(({ isFetched, isClaimed }) => !isFetched || !isClaimed);
+    return this.#keptWhere(({ isFetched, sealed }) => !isFetched || this.#unclaimed.has(sealed.section));
   }
 
   /** Number of retained sections that a previous incarnation saved. */
   get restoredCount(): number {
-    return [...this.#kept.values()].filter(({ isRestored }) => isRestored).length;
+    return this.#restoredCount;
   }
 
   /** Retains sealed or restored counters for the owner of the next epoch. */
   keep(sealed: SealedCounters, { isRestored = false } = {}): void {
-    this.#kept.set(sealed.section, { sealed, isRestored, isFetched: false, isClaimed: false });
+    const kept = { sealed, isRestored, isFetched: false };
+    this.forget(sealed.section);
+    this.#kept.set(sealed.section, kept);
+    this.#unclaimed.set(sealed.section, kept);
+    this.#restoredCount += Number(isRestored);
   }
 
-  /** Applies the epochs of a newer table. Once the next epoch has begun, its owner has KEEP_MS to finish fetching. */
-  adopted(epochOf: (section: SectionId) => Epoch): void {
-    for (const [section, kept] of this.#kept) {
-      if (kept.isClaimed || epochOf(section) <= kept.sealed.epoch) continue;
-      kept.isClaimed = true;
-      this.#options.clock.after(KEEP_MS, () => {
-        if (this.#kept.get(section) !== kept) return;
-        this.#kept.delete(section);
-        this.#options.onDropped();
-      });
+  /** Stops retaining a section's counters. */
+  forget(section: SectionId): void {
+    if (this.#kept.get(section)?.isRestored) this.#restoredCount -= 1;
+    this.#kept.delete(section);
+    this.#unclaimed.delete(section);
+  }
+
+  /** Applies the epochs of a newer table, which differs from the previous one only in `changed`. */
+  adopted(epochOf: (section: SectionId) => Epoch, changed: readonly SectionRange[]): void {
+    const claimed: Kept[] = [];
+    for (const section of keysIn(this.#unclaimed, changed)) {
+      const kept = this.#unclaimed.get(section);
+      if (kept === undefined || epochOf(section) <= kept.sealed.epoch) continue;
+      this.#unclaimed.delete(section);
+      claimed.push(kept);
     }
+    this.#dropLater(claimed);
   }
 
   /** Returns the retained counters of an epoch that this or a previous incarnation sealed. */
@@ -100,74 +130,155 @@ export class HandoffSender {
     return sealed?.epoch === epoch ? sealed : undefined;
   }
 
+  /** The next owner has KEEP_MS to fetch the counters, and longer for as long as it keeps fetching. */
+  #dropLater(claimed: readonly Kept[]): void {
+    if (claimed.length === 0) return;
+    const { clock, isAwaited, onDropped } = this.#options;
+    const fetchedCount = this.#fetchedCount;
+    clock.after(KEEP_MS, () => {
+      const waiting: Kept[] = [];
+      let unfetchedCount = 0;
+      for (const kept of claimed) {
+        const { section, digest } = kept.sealed;
+        if (this.#kept.get(section) !== kept) continue;
+        const isNeeded = !kept.isFetched && digest !== undefined;
+        if (isNeeded && (this.#fetchedCount > fetchedCount || isAwaited?.(section))) {
+          waiting.push(kept);
+          continue;
+        }
+        this.forget(section);
+        if (isNeeded && !kept.isRestored) unfetchedCount += 1;
+      }
+      this.#dropLater(waiting);
+      onDropped(unfetchedCount);
+    });
+  }
+
   /** Skips counters without a digest, which cannot be handed off. */
   #keptWhere(isWanted: (kept: Kept) => boolean): SealedCounters[] {
-    const wanted = [...this.#kept.values()].filter(isWanted);
-    return wanted.map(({ sealed }) => sealed).filter(({ digest }) => digest !== undefined);
+    const wanted: SealedCounters[] = [];
+    for (const kept of this.#kept.values()) if (isWanted(kept) && kept.sealed.digest !== undefined) wanted.push(kept.sealed);
+    return wanted;
   }
 
   async pull({ allocId, sections }: Pull, sink: Sink): Promise<void> {
-    const live: { readonly allocator: SectionAllocator; readonly sent: Map<number, Uint8Array> }[] = [];
-    const refused: SectionId[] = [];
+    const writer = new ChunkWriter(sink, this.#turns, (sealed) => this.#markFetched(sealed));
+    const live: Copied[] = [];
     for (const { section, epoch, has } of sections) {
       const kept = this.take(section, epoch);
       const allocator = this.#options.allocatorOf(section);
-      if (kept !== undefined) await this.#send(sink, kept, has);
+      if (kept !== undefined) await writer.addSealed(kept, new Map(has));
       else if (allocator?.epoch === epoch && allocator.isOpen && this.#options.isLeavingTo(section, allocId))
         live.push({ allocator, sent: new Map(has) });
-      else refused.push(section);
+      else writer.refuse(section);
+      await this.#turns.admit();
     }
-    if (refused.length > 0) await sink.write({ pages: [], sealed: [], refused });
-    // The sections are still served, so pages that change after this copy are sent again below.
-    for (const { allocator, sent } of live) {
-      await this.#sendPages(sink, allocator.section, allocator.counters, sent);
-      // Thousands of keys fit one message, so #sendPages() may not have yielded.
-      if (allocator.counters.isKeySection) await this.#nextTurn();
+    await writer.flush();
+    for (let first = 0; first < live.length && !sink.isCancelled(); ) {
+      await this.#options.waitForReleases?.();
+      const batch = await this.#copyBatch(live.slice(first, first + BATCH_SECTIONS_MAX), writer);
+      if (!sink.isCancelled()) await this.#sealBatch(batch, allocId, writer);
+      first += batch.length;
     }
-    if (sink.isCancelled() || live.length === 0) return;
-    // Check again after the waits, because the move may have been cancelled or the section lost.
-    const leaving = live.filter(({ allocator }) => allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId));
+  }
+
+  /** Copies the first sections until the batch is full. They are still served, so pages may change after their copy. */
+  async #copyBatch(live: readonly Copied[], writer: ChunkWriter): Promise<readonly Copied[]> {
+    const batch: Copied[] = [];
+    let sizeBytes = 0;
+    for (const each of live) {
+      if (batch.length >= BATCH_SECTIONS_MIN && sizeBytes >= BATCH_BYTES) break;
+      sizeBytes += await writer.addPages(each.allocator.section, each.allocator.counters, each.sent);
+      batch.push(each);
+      await this.#turns.admit();
+    }
+    await writer.flush();
+    return batch;
+  }
+
+  async #sealBatch(batch: readonly Copied[], allocId: AllocId, writer: ChunkWriter): Promise<void> {
+    const leaving: Copied[] = [];
+    for (const each of batch) {
+      const { allocator } = each;
+      // Check again after the waits, because the move may have been cancelled or the section lost.
+      if (allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId)) leaving.push(each);
+      else writer.refuse(allocator.section);
+    }
     // Seal with no await after the check. The counters are then final, so the pages sent next match the digest.
     this.#options.seal(leaving.map(({ allocator }) => allocator));
-    for (const { allocator, sent } of leaving) await this.#send(sink, allocator.sealedCounters(), sent);
-    const lost = live.filter((each) => !leaving.includes(each)).map(({ allocator }) => allocator.section);
-    if (lost.length > 0) await sink.write({ pages: [], sealed: [], refused: lost });
+    for (const { allocator, sent } of leaving) {
+      await writer.addSealed(allocator.sealedCounters(), sent);
+      await this.#turns.admit();
+    }
+    await writer.flush();
   }
 
-  async #send(sink: Sink, sealed: SealedCounters, sent: ReadonlyMap<number, Uint8Array>): Promise<void> {
-    await this.#sendPages(sink, sealed.section, sealed, new Map(sent));
-    await sink.write({ pages: [], sealed: [sealed], refused: [] });
+  #markFetched(sealed: SealedCounters): void {
     const kept = this.#kept.get(sealed.section);
-    if (kept?.sealed === sealed && !sink.isCancelled()) kept.isFetched = true;
+    if (kept?.sealed !== sealed || kept.isFetched) return;
+    kept.isFetched = true;
+    this.#fetchedCount += 1;
+  }
+}
+
+/** Packs the pages, trailers and refusals of many sections into messages of about CHUNK_BYTES. */
+class ChunkWriter {
+  readonly #sink: Sink;
+  readonly #turns: FairQueue;
+  readonly #onSent: (sealed: SealedCounters) => void;
+  #chunk = emptyChunk();
+  #sizeBytes = 0;
+
+  constructor(sink: Sink, turns: FairQueue, onSent: (sealed: SealedCounters) => void) {
+    this.#sink = sink;
+    this.#turns = turns;
+    this.#onSent = onSent;
   }
 
-  /** Sends the pages that differ from `sent` and records them there. Yields to the event loop between messages. */
-  async #sendPages(
-    sink: Sink,
+  /** Adds the pages that differ from `sent`, records them there, and returns their size in bytes. */
+  async addPages(
     section: SectionId,
-    counters: Pick<SealedCounters, 'touchedPages' | 'copyPage' | 'hashOf'>,
+    counters: Pick<SealedCounters, 'isSparse' | 'touchedPages' | 'copyPage' | 'hashOf'>,
     sent: Map<number, Uint8Array>,
-  ): Promise<void> {
-    let pages: { section: SectionId; page: number; bytes: Uint8Array }[] = [];
+  ): Promise<number> {
     let sizeBytes = 0;
     for (const page of counters.touchedPages()) {
+      if (this.#sink.isCancelled()) break;
       if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) continue;
       const { bytes, hash } = counters.copyPage(page);
       sent.set(page, hash);
-      pages.push({ section, page, bytes });
+      this.#chunk.pages.push({ section, page, bytes, isSparse: counters.isSparse === true });
       sizeBytes += bytes.length;
-      if (sizeBytes < CHUNK_BYTES) continue;
-      await sink.write({ pages, sealed: [], refused: [] });
-      if (sink.isCancelled()) return;
-      [pages, sizeBytes] = [[], 0];
-      await this.#nextTurn();
+      this.#sizeBytes += bytes.length;
+      if (this.#sizeBytes >= CHUNK_BYTES) await this.flush();
     }
-    if (pages.length > 0) await sink.write({ pages, sealed: [], refused: [] });
+    return sizeBytes;
   }
 
-  #nextTurn(): Promise<void> {
-    return new Promise((resolve) => this.#options.clock.defer(resolve));
+  /** Adds the remaining pages of final counters, followed by their trailer. */
+  async addSealed(sealed: SealedCounters, sent: Map<number, Uint8Array>): Promise<void> {
+    await this.addPages(sealed.section, sealed, sent);
+    this.#chunk.sealed.push(sealed);
+    this.#sizeBytes += TRAILER_BYTES;
+    if (this.#sizeBytes >= CHUNK_BYTES) await this.flush();
   }
+
+  refuse(section: SectionId): void {
+    this.#chunk.refused.push(section);
+  }
+
+  async flush(): Promise<void> {
+    const chunk = this.#chunk;
+    [this.#chunk, this.#sizeBytes] = [emptyChunk(), 0];
+    if (chunk.pages.length + chunk.sealed.length + chunk.refused.length === 0 || this.#sink.isCancelled()) return;
+    await this.#sink.write(chunk);
+    if (!this.#sink.isCancelled()) for (const sealed of chunk.sealed) this.#onSent(sealed);
+    await this.#turns.admit();
+  }
+}
+
+function emptyChunk(): { readonly [Field in keyof CounterChunk]: CounterChunk[Field][number][] } {
+  return { pages: [], sealed: [], refused: [] };
 }
 
 function isSame(one: Uint8Array | undefined, other: Uint8Array): boolean {

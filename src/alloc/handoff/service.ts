@@ -70,7 +70,9 @@ export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; 
       signal.addEventListener('abort', abort, { once: true });
       stream.on('data', (response: PullResponse) => {
         try {
-          handlers.onPages(response.pages.map(({ section, page, counters }) => ({ section: toSectionId(section), page, bytes: counters })));
+          handlers.onPages(
+            response.pages.map(({ section, page, counters, isSparse }) => ({ section: toSectionId(section), page, bytes: counters, isSparse })),
+          );
           handlers.onSealed(
             response.sealed.map((seal) => ({
               section: toSectionId(seal.section),
@@ -109,7 +111,12 @@ function pullFromWire({ allocId, sections }: PullRequest): Pull {
 
 function chunkToWire({ pages, sealed, refused }: CounterChunk): PullResponse {
   return {
-    pages: pages.map(({ section, page, bytes }) => ({ section, page, counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) })),
+    pages: pages.map(({ section, page, bytes, isSparse }) => ({
+      section,
+      page,
+      isSparse: isSparse || undefined,
+      counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length),
+    })),
     sealed: sealed.map(({ section, epoch, defaultSeq, trueMax, digest }) => ({
       section,
       epoch: BigInt(epoch),

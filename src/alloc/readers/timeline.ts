@@ -2,7 +2,7 @@ import type { Instant } from '../../base/clock.js';
 import type { SectionId } from '../../model/ids.js';
 import { LeaseWait, shortestMs } from '../../model/lease.js';
 import { stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
-import type { WindowRange } from '../../model/window.js';
+import { diffWindows, type WindowRange } from '../../model/window.js';
 import { rangeAt } from '../counters/owned-sections.js';
 
 /** The timer cuts one write timeout into at most this many buckets. */
@@ -42,10 +42,11 @@ export class Timeline {
   adopt(terms: WriteTerms, windows: readonly WindowRange[], now: Instant): void {
     this.#writeTimeoutMs = writeTimeoutMsOf(terms);
     this.#stableAfterMs = stableAfterMsOf(terms);
+    const { removed, added } = diffWindows(this.#windows, windows);
     // A base of 0 proves that no earlier owner handed out a number, so there is nothing to wait for.
     const ranges = newlyGranted(
-      this.#windows,
-      windows.filter(({ base }) => base > 0n),
+      removed,
+      added.filter(({ base }) => base > 0n),
     );
     this.#windows = windows;
     if (ranges.length === 0) return;

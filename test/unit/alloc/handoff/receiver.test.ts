@@ -5,7 +5,7 @@ import { SeededRandom } from '../../seeded-random.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 describe('HandoffReceiver', () => {
-  it('pulls the first sections of each owner, even from a range too long to list', () => {
+  it('pulls the first sections of each owner, even from a range too long to list', async () => {
     const pulls: unknown[] = [];
     const receiver = new HandoffReceiver({
       clock: new VirtualClock(),
@@ -22,6 +22,7 @@ describe('HandoffReceiver', () => {
       fromAddress: from,
     });
     receiver.expect([range('a', 0, 2), range('b', 2, 3), range('a', 100, 2 ** 30)], () => false);
+    await Promise.resolve();
     receiver.stop();
     expect(pulls).to.deep.equal([
       ['a', 32, 0, 129],

@@ -66,6 +66,11 @@ export interface CounterPage {
    * minimal varints, the number of slots skipped since the previous counter and the distance.
    */
   counters: Buffer;
+  /**
+   * If true, the page belongs to a uid section but has 131,072 slots and is encoded like a page of keys. All pages of a
+   * section have the same value. It is set only from cluster level 3.
+   */
+  isSparse?: boolean | undefined;
 }
 
 export interface SealedSection {
@@ -362,7 +367,7 @@ export const PullResponse: MessageFns<PullResponse> = {
 };
 
 function createBaseCounterPage(): CounterPage {
-  return { section: 0, page: 0, counters: Buffer.alloc(0) };
+  return { section: 0, page: 0, counters: Buffer.alloc(0), isSparse: undefined };
 }
 
 export const CounterPage: MessageFns<CounterPage> = {
@@ -375,6 +380,9 @@ export const CounterPage: MessageFns<CounterPage> = {
     }
     if (message.counters.length !== 0) {
       writer.uint32(26).bytes(message.counters);
+    }
+    if (message.isSparse !== undefined) {
+      writer.uint32(32).bool(message.isSparse);
     }
     return writer;
   },
@@ -414,6 +422,14 @@ export const CounterPage: MessageFns<CounterPage> = {
             }
 
             message.counters = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isSparse = reader.bool();
             continue;
           }
         }
@@ -543,10 +559,10 @@ export const SealedSection: MessageFns<SealedSection> = {
 export type HandoffServiceService = typeof HandoffServiceService;
 export const HandoffServiceService = {
   /**
-   * Streams the counters of sections that are leaving the called AllocSvr. The owner first sends its counters while it
-   * keeps serving. It then seals the sections, sends the pages that changed meanwhile, and ends each section with the
-   * digest that it commits. Sections that are already sealed, including those that an earlier incarnation saved to a
-   * file, are sent immediately.
+   * Streams the counters of sections that are leaving the called AllocSvr. For each batch of sections, the owner first
+   * sends the counters while it keeps serving. It then seals the sections, sends the pages that changed meanwhile, and
+   * ends each section with the digest that it commits. Sections that are already sealed, including those that an
+   * earlier incarnation saved to a file, are sent immediately.
    */
   pull: {
     path: "/seqsvr.v1.HandoffService/Pull" as const,
@@ -561,20 +577,20 @@ export const HandoffServiceService = {
 
 export interface HandoffServiceServer extends UntypedServiceImplementation {
   /**
-   * Streams the counters of sections that are leaving the called AllocSvr. The owner first sends its counters while it
-   * keeps serving. It then seals the sections, sends the pages that changed meanwhile, and ends each section with the
-   * digest that it commits. Sections that are already sealed, including those that an earlier incarnation saved to a
-   * file, are sent immediately.
+   * Streams the counters of sections that are leaving the called AllocSvr. For each batch of sections, the owner first
+   * sends the counters while it keeps serving. It then seals the sections, sends the pages that changed meanwhile, and
+   * ends each section with the digest that it commits. Sections that are already sealed, including those that an
+   * earlier incarnation saved to a file, are sent immediately.
    */
   pull: handleServerStreamingCall<PullRequest, PullResponse>;
 }
 
 export interface HandoffServiceClient extends Client {
   /**
-   * Streams the counters of sections that are leaving the called AllocSvr. The owner first sends its counters while it
-   * keeps serving. It then seals the sections, sends the pages that changed meanwhile, and ends each section with the
-   * digest that it commits. Sections that are already sealed, including those that an earlier incarnation saved to a
-   * file, are sent immediately.
+   * Streams the counters of sections that are leaving the called AllocSvr. For each batch of sections, the owner first
+   * sends the counters while it keeps serving. It then seals the sections, sends the pages that changed meanwhile, and
+   * ends each section with the digest that it commits. Sections that are already sealed, including those that an
+   * earlier incarnation saved to a file, are sent immediately.
    */
   pull(request: PullRequest, options?: Partial<CallOptions>): ClientReadableStream<PullResponse>;
   pull(request: PullRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<PullResponse>;

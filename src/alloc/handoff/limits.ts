@@ -1,0 +1,14 @@
+import type { TurnBudget } from '../../base/scheduler.js';
+
+/**
+ * The most sections that are sealed, released and granted together. Each batch costs a commit and a routing table, and
+ * pauses its sections until both are done. `npm run scale -- --stop` shows the effect of another size.
+ */
+export const BATCH_SECTIONS_MAX = 1_024;
+/** A batch has at least this many sections, however many counters they have. */
+export const BATCH_SECTIONS_MIN = 32;
+/** A batch ends early at this many bytes of counters, because sealing it may have to hash them all again in one turn. */
+export const BATCH_BYTES = 1024 * 1024;
+
+/** How long copying, sealing or installing counters may run before calls and renewals get their turn. */
+export const WORK_PER_TURN: TurnBudget = { msPerTurn: 5 };
