@@ -63,3 +63,48 @@ export function onAbort(signals: readonly (CancelSignal | undefined)[], listener
     for (const signal of signals) signal?.removeEventListener('abort', listener);
   };
 }
+
+/** Work that a SharedAbort can end. */
+interface Abortable {
+  readonly isDone: boolean;
+  abort(): void;
+}
+
+/** A SharedAbort forgets finished work once that outnumbers the pending work by this much. */
+const FINISHED_SLACK = 256;
+
+/**
+ * One listener for all pending work that has the same signal. A listener for each call would cost more than the call,
+ * and an EventTarget searches all its listeners whenever one is added.
+ */
+export class SharedAbort {
+  static readonly #bySignal = new Map<CancelSignal, SharedAbort>();
+  readonly #signal: CancelSignal;
+  #joined: Abortable[] = [];
+  #pendingCount = 0;
+
+  private constructor(signal: CancelSignal) {
+    this.#signal = signal;
+    SharedAbort.#bySignal.set(signal, this);
+    signal.addEventListener('abort', this.#onAbort);
+  }
+
+  /** Aborts `work` when the signal is aborted from now on. The work must call leave() once, AFTER it is done. */
+  static join(signal: CancelSignal, work: Abortable): SharedAbort {
+    const shared = SharedAbort.#bySignal.get(signal) ?? new SharedAbort(signal);
+    shared.#joined.push(work);
+    shared.#pendingCount += 1;
+    return shared;
+  }
+
+  leave(): void {
+    if (--this.#pendingCount === 0) {
+      SharedAbort.#bySignal.delete(this.#signal);
+      this.#signal.removeEventListener('abort', this.#onAbort);
+    } else if (this.#joined.length > 2 * this.#pendingCount + FINISHED_SLACK) this.#joined = this.#joined.filter(({ isDone }) => !isDone);
+  }
+
+  readonly #onAbort = (): void => {
+    for (const work of this.#joined) if (!work.isDone) work.abort();
+  };
+}

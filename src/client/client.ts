@@ -1,40 +1,35 @@
 import { Canceller } from '../base/cancellation.js';
-import { SeqError } from '../base/errors.js';
+import type { SeqError } from '../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
 import { parseCount, parseSeq, parseUid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
 import { RANGE_COUNT_MAX } from '../rpc/limits.js';
+import { Calls } from './calls.js';
 import { type Counter, type CounterHost, CounterHandle, targetOf, Writer } from './counter.js';
-import { asOneSentence, busyError, closedError, StartupWarning } from './errors.js';
+import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
-import { type FastCalls, FastPath } from './fast-path.js';
-import { type CallMethod, ClientStats, methodOf, type SeqClientMetrics } from './metrics.js';
-import { callMany, pushTo } from './next-many.js';
+import { ClientStats, type SeqClientMetrics } from './metrics.js';
 import {
   type CallOptions,
-  CALLS_IN_FLIGHT_MAX,
   type ClientConfig,
   type ClientTls,
-  parseCallOptions,
   parseClientOptions,
   parseKeys,
+  parseLooseUid,
   parseUids,
   type SeqLike,
   replaceTls,
   type SeqClientOptions,
-  takeFloor,
   type UidCallOptions,
 } from './options.js';
 import { OrderChecker } from './order-checker.js';
 import { Reader, type Watch as WatchOf, type WatchOptions as WatchOptionsOf } from './reader.js';
-import { callOwner, CallScope, ensureTable, retry } from './retry.js';
-import { type SetConnection, SetConnections } from './routing/set.js';
+import { ensureTable, retry } from './retry.js';
+import { SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
-import { CallTrace } from './tracing.js';
-import type { CurrentSeq, SeqRange } from './transport/attempt.js';
-import { type Operation, repeatOf } from './transport/operations.js';
+import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange, stabilityOp } from './transport/operations.js';
 import { Subscriptions } from './transport/watch.js';
 
 export type { Clock } from '../base/clock.js';
@@ -43,7 +38,7 @@ export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
 export type { Counter, Reservation, SettleOutcome, StoreRecord } from './counter.js';
 export type { StableRange } from './reader.js';
-export type { CurrentSeq, SeqRange, Stability } from './transport/attempt.js';
+export type { CurrentSeq, SeqRange, Stability } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
 export type { CallMethod, SeqClientMetrics } from './metrics.js';
@@ -97,16 +92,10 @@ export class SeqClient {
   readonly #sets: SetConnections;
   readonly #warning: StartupWarning;
   readonly #stats = new ClientStats();
-  readonly #scopes = new Set<CallScope>();
-  /** `undefined` if every call of this client is STRICT. */
-  readonly #fastPath: FastCalls | undefined;
-  /** `undefined` if tracing is disabled. */
-  readonly #trace = CallTrace.find();
+  readonly #calls: Calls;
   readonly #closing = new Canceller();
   readonly #subscriptions: Subscriptions;
   readonly #counterHost: CounterHost;
-  /** Calls in flight on the fast path. */
-  #fastCount = 0;
   #isClosed = false;
 
   private constructor(config: ClientConfig) {
@@ -124,8 +113,7 @@ export class SeqClient {
       },
     };
     this.#sets = new SetConnections(config, events, { stats: this.#stats, orderChecker: this.#createOrderChecker(config.auditedUids) });
-    const fast = this.#createFastPath();
-    if (!config.strict) this.#fastPath = this.#trace === undefined ? fast : this.#trace.untraced(fast);
+    this.#calls = new Calls(config, this.#sets, this.#stats);
     this.#subscriptions = new Subscriptions(this.#sets, config);
     this.#counterHost = this.#createCounterHost();
   }
@@ -138,10 +126,10 @@ export class SeqClient {
     const client = SeqClient.lazy(options);
     try {
       const { deps } = client.#sets.home;
-      await client.#scoped(undefined, (scope) => retry(deps, scope, () => ensureTable(deps, scope)));
+      await client.#calls.uncounted((scope) => retry(deps, scope, () => ensureTable(deps, scope)));
     } catch (error) {
       await client.close();
-      throw client.#forCaller(error);
+      throw error;
     }
     return client;
   }
@@ -167,12 +155,17 @@ export class SeqClient {
 
   /** Allocates the uid's next number. It exceeds every number returned for the uid before this call began. */
   next(uid: UidLike, options?: UidCallOptions): Promise<bigint> {
-    return (options === undefined ? this.#fastPath?.next(uid) : undefined) ?? this.#nextSlow(uid, options);
+    // An async function would cost a second promise.
+    try {
+      return this.#calls.one(parseLooseUid(uid), NEXT, options);
+    } catch (error) {
+      return Promise.reject(error);
+    }
   }
 
   /** Allocates `count` consecutive numbers (1 to 1,000,000). The range includes `first` and `last`. */
   async nextRange(uid: UidLike, count: number, options?: UidCallOptions): Promise<SeqRange> {
-    return this.#allocateRange('nextRange', { target: parseUid(uid), count: parseCount(count, RANGE_COUNT_MAX) }, options);
+    return this.#calls.one(parseLooseUid(uid), rangeOp(parseCount(count, RANGE_COUNT_MAX)), options);
   }
 
   /**
@@ -184,20 +177,16 @@ export class SeqClient {
    * sent), RESOURCE_EXHAUSTED, ABORTED or CLOSED.
    */
   nextMany(uids: readonly UidLike[], options?: CallOptions): Promise<(bigint | SeqError)[]> {
-    return (options === undefined ? this.#fastPath?.nextMany(uids) : undefined) ?? this.#nextManySlow(uids, options);
+    try {
+      return this.#calls.many(parseUids(uids), options);
+    } catch (error) {
+      return Promise.reject(error);
+    }
   }
 
   /** Does for keys what nextMany() does for uids. Rejects with INVALID_ARGUMENT if the cluster has no key slots. */
   async nextManyKeys(keys: readonly string[], options?: CallOptions): Promise<(bigint | SeqError)[]> {
-    const parsed = parseKeys(keys);
-    const [first] = parsed;
-    if (first === undefined) return [];
-    return this.#call({ method: 'nextMany', options }, async (scope, strict) => {
-      const connection = await this.#connectionOrError(first, scope);
-      if (!(connection instanceof SeqError)) return callSet(connection, parsed, scope, strict);
-      if (connection.code === 'INVALID_ARGUMENT') throw connection;
-      return parsed.map(() => connection);
-    });
+    return this.#calls.many(parseKeys(keys), options);
   }
 
   /**
@@ -214,7 +203,7 @@ export class SeqClient {
 
   /** Returns the last number allocated for the uid, without allocating one. */
   async current(uid: UidLike, options?: UidCallOptions): Promise<CurrentSeq> {
-    return this.#current(parseUid(uid), options);
+    return this.#calls.one(parseLooseUid(uid), CURRENT, options);
   }
 
   /**
@@ -222,7 +211,7 @@ export class SeqClient {
    * idempotent. Rejects with INVALID_ARGUMENT if `to` is outside [1, 2^63-1] or more than 2^40 above the counter.
    */
   async advance(uid: UidLike, to: bigint, options?: CallOptions): Promise<bigint> {
-    return this.#advance(parseUid(uid), to, options);
+    return this.#calls.advance(parseUid(uid), parseSeq(to), options);
   }
 
   /**
@@ -253,7 +242,7 @@ export class SeqClient {
         })),
       ),
       sets: map.sets.map(({ name, firstUid, lastUid }) => ({ name, uids: { first: firstUid, last: lastUid } })),
-      inFlightCount: this.#inFlightCount,
+      inFlightCount: this.#calls.inFlightCount,
     };
   }
 
@@ -266,7 +255,7 @@ export class SeqClient {
       endpoints: all.flatMap((connection) =>
         connection.cache.addresses().map((address) => ({ address, isUp: !connection.health.isFailing(address) })),
       ),
-      inFlight: this.#inFlightCount,
+      inFlight: this.#calls.inFlightCount,
     };
   }
 
@@ -276,7 +265,7 @@ export class SeqClient {
    */
   get underWay(): Readonly<Record<string, number>> {
     return sumUnderWay([
-      { calls: this.#inFlightCount },
+      { calls: this.#calls.inFlightCount },
       this.#subscriptions.underWay,
       this.#counterHost.writer.underWay,
       ...this.#sets.all.map((connection): UnderWay => connection.underWay),
@@ -303,8 +292,8 @@ export class SeqClient {
   close(): Promise<void> {
     if (this.#isClosed) return Promise.resolve();
     this.#isClosed = true;
-    this.#events.emit('closed', { callsCutCount: this.#inFlightCount });
-    for (const scope of this.#scopes) scope.stop(closedError());
+    this.#events.emit('closed', { callsCutCount: this.#calls.inFlightCount });
+    this.#calls.close();
     this.#warning.cancel();
     this.#closing.abort(closedError());
     this.#subscriptions.close();
@@ -329,211 +318,17 @@ export class SeqClient {
 
   #createCounterHost(): CounterHost {
     const { clock, random } = this.#config;
+    const calls = this.#calls;
     const closing = this.#closing;
-    const run: CounterHost['run'] = (target, operation, options) =>
-      (options === undefined ? this.#fastPath?.run(target, operation) : undefined) ?? this.#runSlow(target, operation, options);
-    const ask = (target: Target, options: CallOptions) =>
-      this.#callOne({ method: 'current', target, options }, ({ attempts }, address, scope, strict) =>
-        attempts.stability(address, { target, strict }, scope),
-      );
+    const termsOf = (target: Target) => this.#sets.find(target)?.cache.table ?? {};
+    const ask = (target: Target, options: CallOptions) => {
+      const op = stabilityOp(() => termsOf(target));
+      return calls.one(target, op, options);
+    };
     return {
-      run,
-      nextRange: async (target, count, options) => this.#allocateRange('nextRange', { target, count: parseCount(count, RANGE_COUNT_MAX) }, options),
-      current: (target, options) => this.#current(target, options),
-      advance: (target, to, options) => this.#advance(target, to, options),
-      writer: new Writer({ clock, random, closing, run, termsOf: (target) => this.#sets.find(target)?.cache.table ?? {} }),
+      calls,
+      writer: new Writer({ clock, random, closing, calls, termsOf }),
       reader: new Reader({ clock, closing, ask, subscriptions: this.#subscriptions }),
     };
   }
-
-  #createFastPath(): FastPath {
-    const { home } = this.#sets;
-    return new FastPath({
-      timeoutMs: this.#config.timeoutMs,
-      home,
-      isAtHome: (key) => this.#sets.find(key) === home,
-      begin: () => this.#beginFast(home),
-      end: () => {
-        this.#fastCount -= 1;
-        home.calls.release();
-      },
-      answered: (method, startedMs) => this.#stats.answered(method, startedMs),
-      retryNext: (uid, startedMs, error) =>
-        this.#resume({ method: 'next', startedMs, error }, (scope) =>
-          callOwner(home.deps, scope, parseUid(uid), (address) => this.#nextAt(home, address, uid, scope), error),
-        ),
-      retry: (target, operation, startedMs, error) =>
-        this.#resume({ method: methodOf(operation), startedMs, error }, (scope) =>
-          callOwner(home.deps, scope, target, (address) => home.attempts.run(address, { target }, repeatOf(operation), scope), error),
-        ),
-      retryNextMany: (uids, startedMs, items) =>
-        this.#resume(
-          { method: 'nextMany', startedMs, error: items.find((item) => SeqError.is(item) && !item.definite) as SeqError | undefined },
-          (scope) => {
-            const send = (address: string, chunk: readonly Target[]) => home.attempts.nextMany(address, chunk, scope);
-            return callMany(home.deps, scope, uids.map(parseUid), send, items);
-          },
-        ),
-    });
-  }
-
-  #beginFast(connection: SetConnection): boolean {
-    if (this.#isClosed || this.#inFlightCount >= CALLS_IN_FLIGHT_MAX || !connection.calls.tryAcquire()) return false;
-    this.#fastCount += 1;
-    return true;
-  }
-
-  async #nextAt(connection: SetConnection, address: string, uid: bigint, scope: CallScope): Promise<bigint> {
-    const { first } = await connection.attempts.next(address, { target: parseUid(uid), count: 1 }, scope);
-    return first;
-  }
-
-  /** Continues a call on the slow path after its first attempt failed on the fast path. */
-  #resume<Value>(
-    { method, startedMs, error }: { readonly method: CallMethod; readonly startedMs: number; readonly error: SeqError | undefined },
-    run: (scope: CallScope) => Promise<Value>,
-  ): Promise<Value> {
-    if (this.#isClosed) return Promise.reject(closedError().with({ definite: error?.definite ?? true }));
-    const spentMs = this.#config.clock.nowMs() - startedMs;
-    return this.#call({ method, spentMs }, (scope) => this.#sets.home.withinLimit(() => run(scope)));
-  }
-
-  get #inFlightCount(): number {
-    return this.#scopes.size + this.#fastCount;
-  }
-
-  async #nextSlow(uid: UidLike, options: UidCallOptions | undefined): Promise<bigint> {
-    const { first } = await this.#allocateRange('next', { target: parseUid(uid), count: 1 }, options);
-    return first;
-  }
-
-  async #nextManySlow(uids: readonly UidLike[], options: CallOptions | undefined): Promise<(bigint | SeqError)[]> {
-    const parsed = parseUids(uids);
-    if (parsed.length === 0) return [];
-    return this.#call({ method: 'nextMany', options }, (scope, strict) => this.#callMany(parsed, scope, strict));
-  }
-
-  async #allocateRange(
-    method: CallMethod,
-    { target, count }: { readonly target: Target; readonly count: number },
-    options: UidCallOptions | undefined,
-  ): Promise<SeqRange> {
-    const { floor, others } = takeFloor(options);
-    return this.#callOne({ method, target, options: others }, ({ attempts }, address, scope, strict) =>
-      attempts.next(address, { target, count, floor, strict }, scope),
-    );
-  }
-
-  async #current(target: Target, options: UidCallOptions | undefined): Promise<CurrentSeq> {
-    const { floor, others } = takeFloor(options);
-    return this.#callOne({ method: 'current', target, options: others }, ({ attempts }, address, scope, strict) =>
-      attempts.current(address, { target, floor, strict }, scope),
-    );
-  }
-
-  async #advance(target: Target, to: bigint, options: CallOptions | undefined): Promise<bigint> {
-    const request = { target, to: parseSeq(to) };
-    return this.#callOne({ method: 'advance', target, options }, ({ attempts }, address, scope) => attempts.advance(address, request, scope));
-  }
-
-  async #runSlow<Value>(target: Target, operation: Operation<Value>, options: UidCallOptions | undefined): Promise<Value> {
-    const { floor, others } = takeFloor(options);
-    let attemptCount = 0;
-    return this.#callOne({ method: methodOf(operation), target, options: others }, ({ attempts }, address, scope, strict) =>
-      attempts.run(address, { target, floor, strict }, attemptCount++ === 0 ? operation : repeatOf(operation), scope),
-    );
-  }
-
-  /** Routes a call for one counter to its set, and within the set to its owner. */
-  #callOne<Value>(
-    call: Call & { readonly target: Target },
-    send: (connection: SetConnection, address: string, scope: CallScope, strict: boolean) => Promise<Value>,
-  ): Promise<Value> {
-    const { target } = call;
-    return this.#call(call, async (scope, strict) => {
-      const connection = this.#sets.find(target) ?? (await this.#sets.connectionFor(target, scope));
-      return connection.withinLimit(() => callOwner(connection.deps, scope, target, (address) => send(connection, address, scope, strict)));
-    });
-  }
-
-  /** Calls each set independently, so that an unavailable set affects only its own uids. */
-  async #callMany(uids: readonly Target[], scope: CallScope, strict: boolean): Promise<(bigint | SeqError)[]> {
-    const results: (bigint | SeqError)[] = [];
-    const indexesBySet = new Map<SetConnection, number[]>();
-    for (const [index, uid] of uids.entries()) {
-      const connection = this.#sets.find(uid) ?? (await this.#connectionOrError(uid, scope));
-      if (connection instanceof SeqError) results[index] = connection;
-      else pushTo(indexesBySet, connection, index);
-    }
-    await Promise.all(
-      [...indexesBySet].map(async ([connection, indexes]) => {
-        const setUids = indexes.map((index) => uids[index] as Target);
-        const items = await callSet(connection, setUids, scope, strict);
-        for (const [at, index] of indexes.entries()) results[index] = items[at] as bigint | SeqError;
-      }),
-    );
-    return results;
-  }
-
-  /** Returns an error that affects only this counter, and throws one that ends the whole call. */
-  async #connectionOrError(target: Target, scope: CallScope): Promise<SetConnection | SeqError> {
-    try {
-      return await this.#sets.connectionFor(target, scope);
-    } catch (error) {
-      if (!(error instanceof SeqError) || error.code === 'ABORTED' || error.code === 'CLOSED') throw error;
-      return error;
-    }
-  }
-
-  /** Runs a call on the slow path, with metrics and tracing. */
-  async #call<Value>({ method, target, options, spentMs = 0 }: Call, run: (scope: CallScope, strict: boolean) => Promise<Value>): Promise<Value> {
-    const { clock } = this.#config;
-    const startedMs = clock.nowMs() - spentMs;
-    const counts = this.#stats.of(method);
-    try {
-      const work = (): Promise<Value> => this.#scoped(options, run, spentMs);
-      const value = await (this.#trace === undefined ? work() : this.#trace.during(method, target, work));
-      counts.answered(clock.nowMs() - startedMs);
-      return value;
-    } catch (error) {
-      if (error instanceof SeqError) counts.failed(error.code, clock.nowMs() - startedMs);
-      throw this.#forCaller(error);
-    }
-  }
-
-  #forCaller(error: unknown): unknown {
-    const isUnreachable = SeqError.is(error) && (error.code === 'TIMEOUT' || error.code === 'UNAVAILABLE');
-    return isUnreachable && this.#sets.home.cache.table === undefined ? asOneSentence(error) : error;
-  }
-
-  async #scoped<Value>(options: CallOptions | undefined, run: (scope: CallScope, strict: boolean) => Promise<Value>, spentMs = 0): Promise<Value> {
-    const { timeoutMs, signal, strict } = parseCallOptions(options, this.#config);
-    if (this.#isClosed) throw closedError();
-    if (this.#inFlightCount >= CALLS_IN_FLIGHT_MAX) {
-      throw busyError(`${CALLS_IN_FLIGHT_MAX} calls of this client are in flight already`);
-    }
-    const scope = new CallScope({ clock: this.#config.clock, timeoutMs, signal, spentMs });
-    this.#scopes.add(scope);
-    try {
-      return await run(scope, strict);
-    } finally {
-      this.#scopes.delete(scope);
-      scope.end();
-    }
-  }
-}
-
-/** Allocates one number for each of many counters of one set. */
-function callSet(connection: SetConnection, targets: readonly Target[], scope: CallScope, strict: boolean): Promise<(bigint | SeqError)[]> {
-  const { deps, attempts } = connection;
-  return connection.withinLimit(() => callMany(deps, scope, targets, (address, chunk) => attempts.nextMany(address, chunk, scope, strict)));
-}
-
-interface Call {
-  readonly method: CallMethod;
-  readonly options?: CallOptions | undefined;
-  /** Absent for `nextMany`. */
-  readonly target?: Target;
-  /** The part of the timeout that the fast path has already used. */
-  readonly spentMs?: number;
 }

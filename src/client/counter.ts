@@ -4,9 +4,12 @@ import type { Clock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import type { UnderWay } from '../base/under-way.js';
+import { parseCount, parseSeq } from '../model/ids.js';
 import { longestMs } from '../model/lease.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../rpc/codec/exchange.js';
+import { RANGE_COUNT_MAX } from '../rpc/limits.js';
+import type { Calls } from './calls.js';
 import {
   type CallOptions,
   checkFunction,
@@ -23,9 +26,8 @@ import {
 } from './options.js';
 import type { Reader, StableRange } from './reader.js';
 import { showTarget, type Target } from './routing/table.js';
-import type { CurrentSeq, SeqRange, Stability } from './transport/attempt.js';
 import type { AnswerDetail } from './transport/frame.js';
-import type { Operation } from './transport/operations.js';
+import { CURRENT, type CurrentSeq, type FrameOp, NEXT, rangeOp, type SeqRange, type Stability } from './transport/operations.js';
 
 /**
  * The counter of one uid or key. It is a cheap handle without state, so there is no need to keep it. Its methods reject
@@ -106,10 +108,7 @@ export type SettleOutcome = 'inTime' | 'late' | 'unknown';
 
 /** What a counter needs from its client. */
 export interface CounterHost {
-  readonly run: <Value>(target: Target, operation: Operation<Value>, options: UidCallOptions | undefined) => Promise<Value>;
-  nextRange(target: Target, count: number, options: UidCallOptions | undefined): Promise<SeqRange>;
-  current(target: Target, options: UidCallOptions | undefined): Promise<CurrentSeq>;
-  advance(target: Target, to: bigint, options: CallOptions | undefined): Promise<bigint>;
+  readonly calls: Calls;
   readonly writer: Writer;
   readonly reader: Reader;
 }
@@ -122,8 +121,6 @@ const DEADLINE_SHARERS_MAX = 128;
 const DEADLINE_SLACK_MS = 5;
 /** How many reservation ids share their random part. V8 caches the text of so few numbers. */
 const IDS_PER_PREFIX = 1_000;
-
-const NEXT: Operation<bigint> = { count: 1, intent: undefined, read: (seq) => seq };
 
 export class CounterHandle implements Counter {
   readonly uid: bigint | undefined;
@@ -143,19 +140,19 @@ export class CounterHandle implements Counter {
   }
 
   next(options?: UidCallOptions): Promise<bigint> {
-    return this.#host.run(this.#target, NEXT, options);
+    return this.#host.calls.one(this.#target, NEXT, options);
   }
 
-  nextRange(count: number, options?: UidCallOptions): Promise<SeqRange> {
-    return this.#host.nextRange(this.#target, count, options);
+  async nextRange(count: number, options?: UidCallOptions): Promise<SeqRange> {
+    return this.#host.calls.one(this.#target, rangeOp(parseCount(count, RANGE_COUNT_MAX)), options);
   }
 
   current(options?: UidCallOptions): Promise<CurrentSeq> {
-    return this.#host.current(this.#target, options);
+    return this.#host.calls.one(this.#target, CURRENT, options);
   }
 
-  advance(to: bigint, options?: CallOptions): Promise<bigint> {
-    return this.#host.advance(this.#target, to, options);
+  async advance(to: bigint, options?: CallOptions): Promise<bigint> {
+    return this.#host.calls.advance(this.#target, parseSeq(to), options);
   }
 
   write(store: StoreRecord, options?: UidCallOptions): Promise<bigint> {
@@ -176,7 +173,7 @@ export class CounterHandle implements Counter {
 
   async settle(id: string, options: SettleOptions = {}): Promise<SettleOutcome> {
     const { seq, others } = parseSettleOptions(options);
-    return this.#host.run(this.#target, settleOperation(parseReservationId(id), seq), others);
+    return this.#host.calls.one(this.#target, settleOperation(parseReservationId(id), seq), others);
   }
 
   async stability(options: Partial<StableOptions> = {}): Promise<Stability> {
@@ -190,7 +187,8 @@ export function targetOf(counter: Counter): Target {
   throw new SeqError('INVALID_ARGUMENT', `a counter must come from client.uid() or client.key(), got ${show(counter)}`);
 }
 
-interface WriterOptions extends Pick<CounterHost, 'run'> {
+interface WriterOptions {
+  readonly calls: Calls;
   readonly clock: Clock;
   readonly random: Random;
   /** Aborted when the client is closed. */
@@ -216,12 +214,12 @@ export class Writer {
 
   async write(target: Target, store: StoreRecord, options: UidCallOptions | undefined): Promise<bigint> {
     checkFunction(store, 'store');
-    const { clock, run } = this.#options;
+    const { clock, calls } = this.#options;
     for (let round = 0; round < WRITE_ROUNDS_MAX; round++) {
       const id = this.#newId();
       // The time counts from BEFORE the first send, because the number may be from any of the attempts.
       const askedAt = clock.now();
-      const { seq, reservedMs } = await run(target, reserveOperation(id, false), options);
+      const { seq, reservedMs } = await calls.one(target, reserveOperation(id, false), options);
       const lastsMs = reservedMs ?? this.#plainLastsMs(target);
       const leftMs = askedAt.monoMs + lastsMs - clock.nowMs();
       if (leftMs > 0) {
@@ -237,7 +235,7 @@ export class Writer {
       const tookMs = longestMs(askedAt, clock.now());
       let outcome: SettleOutcome = 'unknown';
       try {
-        if (reservedMs !== undefined) outcome = await run(target, settleOperation(id, seq), options);
+        if (reservedMs !== undefined) outcome = await calls.one(target, settleOperation(id, seq), options);
       } catch (error) {
         // A failed settle does not fail a write whose record is committed. The reservation expires by itself.
         if (!(error instanceof SeqError)) throw error;
@@ -253,10 +251,10 @@ export class Writer {
 
   async reserve(target: Target, options: ReserveOptions): Promise<Reservation> {
     const { id: given, others } = parseReserveOptions(options);
-    const { clock, run } = this.#options;
+    const { clock, calls } = this.#options;
     const id = given ?? this.#newId();
     const sentAt = clock.now();
-    const { seq, reservedMs } = await run(target, reserveOperation(id, given !== undefined), others);
+    const { seq, reservedMs } = await calls.one(target, reserveOperation(id, given !== undefined), others);
     const leftMs = (reservedMs ?? this.#plainLastsMs(target)) - longestMs(sentAt, clock.now());
     return { seq, id, lastsMs: Math.max(0, Math.floor(leftMs)) };
   }
@@ -289,22 +287,22 @@ interface Grant {
   readonly reservedMs: number | undefined;
 }
 
-function reserveOperation(id: string, mayBeKnown: boolean): Operation<Grant> {
-  return { count: 1, intent: { kind: OP_KIND.reserve, id, mayBeKnown }, read: readGrant };
+function reserveOperation(id: string, mayBeKnown: boolean): FrameOp<Grant> {
+  return { method: 'next', count: 1, intent: { kind: OP_KIND.reserve, id, mayBeKnown }, read: readGrant };
 }
 
 function readGrant(seq: bigint, _isExact: boolean, detail: AnswerDetail | undefined): Grant {
   return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : undefined };
 }
 
-function settleOperation(id: string, storedSeq: bigint | undefined): Operation<SettleOutcome> {
-  const read: Operation<SettleOutcome>['read'] = (seq, _isExact, detail) => {
+function settleOperation(id: string, storedSeq: bigint | undefined): FrameOp<SettleOutcome> {
+  const read: FrameOp<SettleOutcome>['read'] = (seq, _isExact, detail) => {
     // A verdict on another number is from a second owner, which a delayed copy of the reserve has reached.
     if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
     if (detail?.kind === RESULT_KIND.inTime) return 'inTime';
     return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
   };
-  return { count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true }, read };
+  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true }, read };
 }
 
 /**

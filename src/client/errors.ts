@@ -1,4 +1,5 @@
 import { inspect } from 'node:util';
+import type { CancelSignal } from '../base/cancellation.js';
 import type { Clock } from '../base/clock.js';
 import { optional, SeqError } from '../base/errors.js';
 import { isDialable } from '../model/address.js';
@@ -43,8 +44,8 @@ export function busyError(message: string): SeqError {
   return new SeqError('RESOURCE_EXHAUSTED', message, { retryAfterMs: BUSY_RETRY_AFTER_MS });
 }
 
-export function abortedError(signal: AbortSignal | undefined): SeqError {
-  return new SeqError('ABORTED', 'the call was aborted by its signal', optional('cause', signal?.reason as unknown));
+export function abortedError(signal: CancelSignal | undefined): SeqError {
+  return new SeqError('ABORTED', 'the call was aborted by its signal', optional('cause', signal?.reason));
 }
 
 export function closedError(): SeqError {

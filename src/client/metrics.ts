@@ -67,11 +67,6 @@ export class ClientStats {
   }
 }
 
-/** Returns the method under which a single operation is counted. */
-export function methodOf({ count }: { readonly count: number }): CallMethod {
-  return count === 0 ? 'current' : 'next';
-}
-
 /** The completed calls of one method. */
 class CallCounts {
   readonly #errorCounts = new Map<ErrorCode, number>();

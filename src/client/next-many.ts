@@ -4,16 +4,13 @@ import { BatchCall, type Chunk } from './retry-policy.js';
 import { type CallDependencies, type CallScope, ensureTable, retry } from './retry.js';
 import type { Target } from './routing/table.js';
 
-/** The maximum number of concurrent requests of one `nextMany`. */
-const REQUESTS_MAX = 32;
-
 /** Sends one chunk. */
 export type SendMany = (address: string, targets: Target[]) => Promise<(Seq | SeqError)[]>;
 
 /**
  * Allocates one number per counter, in rounds, until every item is settled or `scope` ends. Results keep their order. An
  * item that fails, such as a uid outside the set, yields a SeqError. The whole call rejects only with ABORTED or
- * CLOSED. `firstRound` holds the results of an attempt already made on the fast path.
+ * CLOSED. `firstRound` holds the results of an attempt made before the call had a scope.
  */
 export async function callMany(
   deps: CallDependencies,
@@ -24,45 +21,38 @@ export async function callMany(
 ): Promise<(Seq | SeqError)[]> {
   const batch = new BatchCall(targets);
   try {
-    const failed = firstRound && recordFirstRound(batch, firstRound);
+    const failed = firstRound && recordFirstRound(scope, batch, firstRound);
     if (firstRound !== undefined && failed === undefined) return batch.results();
     await retry(deps, scope, () => runRound(deps, scope, batch, send), failed);
   } catch (error) {
-    if (!(error instanceof SeqError) || endsWholeCall(error)) throw error;
+    if (!(error instanceof SeqError)) throw error;
+    if (error.code === 'ABORTED' || error.code === 'CLOSED') throw error.with({ definite: batch.isDefinite });
     batch.giveUp({ stop: scope.stopError, error });
   }
   return batch.results();
 }
 
-/** Records the results of the fast path. Returns the error to retry on, or `undefined` if all items are settled. */
-function recordFirstRound(batch: BatchCall, firstRound: readonly (Seq | SeqError)[]): SeqError | undefined {
-  batch.record({ address: '', indexes: [...firstRound.keys()] }, firstRound, false);
+/** Returns the error to retry on, or `undefined` if all items are settled. */
+function recordFirstRound(scope: CallScope, batch: BatchCall, firstRound: readonly (Seq | SeqError)[]): SeqError | undefined {
+  batch.record({ address: '', indexes: [...firstRound.keys()] }, firstRound, scope.stopError !== undefined);
   return batch.nextError();
 }
 
 /** Requests each pending item once. If any remain, throws the error that determines the next retry. */
 async function runRound(deps: CallDependencies, scope: CallScope, batch: BatchCall, send: SendMany): Promise<void> {
   await ensureTable(deps, scope);
-  const queue = batch.plan((target) => deps.cache.pick(target));
-  const worker = async (): Promise<void> => {
-    for (let chunk = queue.shift(); chunk !== undefined; chunk = queue.shift()) await sendChunk(scope, batch, chunk, send);
-  };
-  await Promise.all(Array.from({ length: Math.min(REQUESTS_MAX, queue.length) }, worker));
+  await Promise.all(batch.plan((target) => deps.cache.pick(target)).map((chunk) => sendChunk(scope, batch, chunk, send)));
   const error = batch.nextError();
   if (error !== undefined) throw error;
 }
 
 async function sendChunk(scope: CallScope, batch: BatchCall, chunk: Chunk, send: SendMany): Promise<void> {
   try {
-    batch.record(chunk, await send(chunk.address, batch.targetsOf(chunk)), false);
+    batch.record(chunk, await send(chunk.address, batch.targetsOf(chunk)), scope.stopError !== undefined);
   } catch (error) {
     if (!(error instanceof SeqError)) throw error;
     batch.record(chunk, error, scope.stopError !== undefined);
   }
-}
-
-function endsWholeCall(error: SeqError): boolean {
-  return error.code === 'ABORTED' || error.code === 'CLOSED';
 }
 
 /** Adds an item to the group of its destination. */

@@ -1,6 +1,8 @@
+import type { CancelSignal } from '../base/cancellation.js';
 import { type Clock, systemClock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
+import type { Span } from '../base/tracing.js';
 import { splitAddress } from '../model/address.js';
 import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
@@ -122,13 +124,29 @@ export interface ClientConfig {
   readonly identity: TlsIdentity | undefined;
 }
 
+/** The conditions of a call or of one of its attempts: UidCallOptions after validation, with defaults filled in. */
+export interface CallTerms {
+  readonly timeoutMs: number;
+  readonly signal: CancelSignal | undefined;
+  readonly strict: boolean;
+  /** `undefined` if the caller passed none. */
+  readonly floor: bigint | undefined;
+  /** The span of a traced attempt. */
+  readonly span?: Span | undefined;
+}
+
+/** A validated uid or key. A uid may stay a safe integer, because creating a bigint costs a tenth of a call. */
+export type LooseTarget = Uid | number | string;
+
 /** The maximum number of calls in flight per client. Further calls are rejected. */
 export const CALLS_IN_FLIGHT_MAX = 40_000;
 /** The maximum number of calls in flight per set, so that an unavailable set leaves capacity for the others. */
 export const SET_CALLS_IN_FLIGHT_MAX = 20_000;
-/** The maximum number of uids in one `nextMany`, which is split into requests of at most `UIDS_PER_REQUEST_MAX`. */
+/** The maximum number of uids in one `nextMany`. */
 export const NEXT_MANY_UIDS_MAX = 1_000_000;
 
+/** A decimal string of at most 15 digits converts to a `number` exactly. */
+const SAFE_DIGITS = /^\d{1,15}$/;
 const ENDPOINTS_MAX = 64;
 const TIMEOUT_MAX_MS = 600_000;
 const AUDITED_UIDS_DEFAULT = 256;
@@ -150,7 +168,8 @@ const CLIENT_KEYS: ReadonlySet<string> = new Set([
 const TLS_KEYS: ReadonlySet<string> = new Set(['ca', 'cert', 'key']);
 const RETRY_KEYS: ReadonlySet<string> = new Set(['maxAttempts', 'baseMs', 'maxMs']);
 const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']);
-const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', 'floor', ...CALL_KEYS]);
+const UID_CALL_KEYS: ReadonlySet<string> = new Set(['floor', ...CALL_KEYS]);
+const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', ...UID_CALL_KEYS]);
 const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', ...CALL_KEYS]);
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
 const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
@@ -174,34 +193,38 @@ export function parseClientOptions(options: SeqClientOptions): ClientConfig {
 }
 
 /** Throws INVALID_ARGUMENT unless the options are as documented. */
-export function parseCallOptions(
-  options: CallOptions | undefined,
-  defaults: Pick<ClientConfig, 'timeoutMs' | 'strict'>,
-): { timeoutMs: number; signal: AbortSignal | undefined; strict: boolean } {
-  if (options === undefined) return { timeoutMs: defaults.timeoutMs, strict: defaults.strict, signal: undefined };
-  checkObject(options, 'call options', CALL_KEYS);
-  const { signal, timeoutMs, strict } = options;
+export function parseCallOptions(options: UidCallOptions, defaults: Pick<CallTerms, 'timeoutMs' | 'strict'>, keys = CALL_KEYS): CallTerms {
+  checkObject(options, 'call options', keys);
+  const { signal, timeoutMs, strict, floor } = options;
   checkSignal(signal);
+  if (floor !== undefined && (typeof floor !== 'bigint' || floor < 0n))
+    throw invalid(`floor must be a bigint in [0, ${SEQ_MAX}], got ${show(floor)}`);
   return {
     timeoutMs: parseInteger(timeoutMs ?? defaults.timeoutMs, { what: 'timeoutMs', min: 1, max: TIMEOUT_MAX_MS }),
     signal,
     strict: parseBoolean(strict ?? defaults.strict, 'strict'),
+    floor: floor === undefined ? undefined : parseFloor(floor),
   };
 }
 
-/** Separates the floor (0 if absent) from the other options. Throws INVALID_ARGUMENT if it is out of range. */
-export function takeFloor(options: UidCallOptions | undefined): { readonly floor: bigint; readonly others: CallOptions | undefined } {
-  if (typeof options !== 'object' || options === null || !('floor' in options)) return { floor: 0n, others: options };
-  const { floor = 0n, ...others } = options;
-  if (typeof floor !== 'bigint' || floor < 0n) throw invalid(`floor must be a bigint in [0, ${SEQ_MAX}], got ${show(floor)}`);
-  return { floor: parseFloor(floor), others };
+/** Does what parseCallOptions() does, and also accepts a floor. */
+export function parseUidCallOptions(options: UidCallOptions, defaults: CallTerms): CallTerms {
+  return parseCallOptions(options, defaults, UID_CALL_KEYS);
+}
+
+/** Throws INVALID_ARGUMENT unless the value is a uid. See LooseTarget for the result. */
+export function parseLooseUid(value: unknown): Uid | number {
+  if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 0) return value;
+  return typeof value === 'string' && SAFE_DIGITS.test(value) ? Number(value) : parseUid(value);
 }
 
 /** Throws INVALID_ARGUMENT unless `values` is an array of at most NEXT_MANY_UIDS_MAX valid uids. */
-export function parseUids(values: readonly unknown[]): Uid[] {
+export function parseUids(values: readonly unknown[]): (Uid | number)[] {
   if (!Array.isArray(values)) throw invalid(`uids must be an array, got ${show(values)}`);
   if (values.length > NEXT_MANY_UIDS_MAX) throw invalid(`nextMany takes at most ${NEXT_MANY_UIDS_MAX} uids, got ${values.length}`);
-  return values.map(parseUid);
+  const uids = values.slice();
+  for (let index = 0; index < uids.length; index++) uids[index] = parseLooseUid(uids[index]);
+  return uids;
 }
 
 /** Throws INVALID_ARGUMENT unless `values` is an array of at most NEXT_MANY_UIDS_MAX valid keys. */
@@ -211,18 +234,18 @@ export function parseKeys(values: readonly unknown[]): string[] {
   return Array.from(values, parseKey);
 }
 
-/** Separates the id from the other options, which are `undefined` if there are none. Throws INVALID_ARGUMENT. */
-export function parseReserveOptions(options: ReserveOptions): { readonly id: string | undefined; readonly others: UidCallOptions | undefined } {
+/** Separates the id from the other options. Throws INVALID_ARGUMENT. */
+export function parseReserveOptions(options: ReserveOptions): { readonly id: string | undefined; readonly others: UidCallOptions } {
   checkObject(options, 'options of reserve', RESERVE_KEYS);
   const { id, ...others } = options;
-  return { id: id === undefined ? undefined : parseReservationId(id), others: Object.keys(others).length === 0 ? undefined : others };
+  return { id: id === undefined ? undefined : parseReservationId(id), others };
 }
 
-/** Separates the number from the other options, which are `undefined` if there are none. Throws INVALID_ARGUMENT. */
-export function parseSettleOptions(options: SettleOptions): { readonly seq: bigint | undefined; readonly others: CallOptions | undefined } {
+/** Separates the number from the other options. Throws INVALID_ARGUMENT. */
+export function parseSettleOptions(options: SettleOptions): { readonly seq: bigint | undefined; readonly others: CallOptions } {
   checkObject(options, 'options of settle', SETTLE_KEYS);
   const { seq, ...others } = options;
-  return { seq: seq === undefined ? undefined : parseSeq(seq), others: Object.keys(others).length === 0 ? undefined : others };
+  return { seq: seq === undefined ? undefined : parseSeq(seq), others };
 }
 
 /** Throws INVALID_ARGUMENT unless the id is well-formed text of 1 to 128 bytes. */

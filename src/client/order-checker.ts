@@ -64,7 +64,7 @@ export class OrderChecker {
 
   /** Checks an allocation. A rejected answer is checked too, because its numbers were allocated all the same. */
   check(answer: Answer, endpoint: string, isAccepted: boolean): void {
-    const sample = this.#sampleOf(answer.uidLow, answer.uidHigh);
+    const sample = this.#sampleOf(answer.idLow, answer.idHigh);
     if (sample === undefined) return;
     const conflict = sample.findConflict(answer);
     if (conflict !== undefined) this.#onViolation({ ...counterOf(answer), ...givenBy(answer, endpoint), earlier: conflict.given });
@@ -79,15 +79,15 @@ export class OrderChecker {
   }
 
   /** Counts a hit or a miss of the uid's bucket. Returns `undefined` if another uid keeps the bucket. */
-  #sampleOf(uidLow: number, uidHigh: number): SampledUid | undefined {
-    const bucket = Math.imul(hashUid(uidLow, uidHigh) >>> 16, this.#uidCount) >>> 16;
+  #sampleOf(idLow: number, idHigh: number): SampledUid | undefined {
+    const bucket = Math.imul(hashUid(idLow, idHigh) >>> 16, this.#uidCount) >>> 16;
     let sample = this.#samples[bucket];
-    if (sample === undefined || this.#uids[bucket * 2] !== uidLow || this.#uids[bucket * 2 + 1] !== uidHigh) {
+    if (sample === undefined || this.#uids[bucket * 2] !== idLow || this.#uids[bucket * 2 + 1] !== idHigh) {
       const missCount = (this.#missCounts[bucket] ?? 0) + 1;
       this.#missCounts[bucket] = missCount;
       if (sample !== undefined && missCount <= EVICT_AFTER_MISSES) return undefined;
-      this.#uids[bucket * 2] = uidLow;
-      this.#uids[bucket * 2 + 1] = uidHigh;
+      this.#uids[bucket * 2] = idLow;
+      this.#uids[bucket * 2 + 1] = idHigh;
       sample = new SampledUid();
       this.#samples[bucket] = sample;
     }
@@ -153,8 +153,8 @@ class ReturnedAnswer {
   }
 }
 
-function counterOf({ uidLow, uidHigh, key }: Answer): Pick<MonotonicityViolation, 'uid' | 'key'> {
-  return key === undefined ? { uid: toBigInt(uidLow, uidHigh) } : { uid: BigInt(uidLow), key };
+function counterOf({ idLow, idHigh, key }: Answer): Pick<MonotonicityViolation, 'uid' | 'key'> {
+  return key === undefined ? { uid: toBigInt(idLow, idHigh) } : { uid: BigInt(idLow), key };
 }
 
 function givenBy({ low, high, epoch }: Answer, endpoint: string): Given {
@@ -162,6 +162,6 @@ function givenBy({ low, high, epoch }: Answer, endpoint: string): Given {
 }
 
 /** Hashes a uid to 32 bits so that similar uids land far apart. The upper bits are the best mixed. */
-export function hashUid(uidLow: number, uidHigh: number): number {
-  return Math.imul(uidLow ^ Math.imul(uidHigh, 0x85eb_ca6b), 0x9e37_79b1);
+export function hashUid(idLow: number, idHigh: number): number {
+  return Math.imul(idLow ^ Math.imul(idHigh, 0x85eb_ca6b), 0x9e37_79b1);
 }

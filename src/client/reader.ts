@@ -13,7 +13,7 @@ import {
   type StableQuery,
 } from './options.js';
 import type { Target } from './routing/table.js';
-import type { Stability } from './transport/attempt.js';
+import type { Stability } from './transport/operations.js';
 import type { Subscriber, Subscriptions } from './transport/watch.js';
 
 /** The numbers (after, upTo]. Every record that will ever have one of them in time is committed. */

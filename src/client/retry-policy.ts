@@ -2,12 +2,14 @@ import { assert } from '../base/assert.js';
 import { optional, SeqError } from '../base/errors.js';
 import { backoffMs, type Random } from '../base/random.js';
 import type { Seq } from '../model/ids.js';
-import { UIDS_PER_REQUEST_MAX } from '../rpc/limits.js';
 import type { RetryOptions } from './options.js';
 import { showTarget, type Target } from './routing/table.js';
 
 /** The maximum number of consecutive redirects, so that two nodes that redirect to each other cannot cause a loop. */
 export const REDIRECTS_MAX = 3;
+
+/** The codes with which an attempt fails because its call was stopped. */
+const STOP_CODES: ReadonlySet<string> = new Set(['TIMEOUT', 'ABORTED', 'CLOSED']);
 
 /** What to do after a failed attempt. */
 export type RetryDecision =
@@ -61,6 +63,10 @@ export class CallFailures {
   #isDefinite = true;
   #last: SeqError | undefined;
 
+  get isDefinite(): boolean {
+    return this.#isDefinite;
+  }
+
   /** `isCancelled` means that the call itself ended the attempt, so the error is not reported as a cause. */
   record(error: SeqError, isCancelled: boolean): void {
     this.#attempts += error.attempts;
@@ -105,7 +111,7 @@ export interface Chunk {
   readonly indexes: number[];
 }
 
-/** Tracks the results and failures of a `nextMany` on the slow path, and decides which items to retry where. */
+/** Tracks the results and failures of a `nextMany`, and decides which items to retry where. */
 export class BatchCall {
   readonly #targets: readonly Target[];
   readonly #results: (Seq | SeqError | undefined)[];
@@ -118,6 +124,11 @@ export class BatchCall {
     this.#targets = targets;
     this.#results = targets.map(() => undefined);
     this.#pending = [...targets.keys()];
+  }
+
+  /** Whether it is certain that no number has been allocated. */
+  get isDefinite(): boolean {
+    return !this.#results.some((result) => typeof result === 'bigint') && [...this.#failures.values()].every(({ isDefinite }) => isDefinite);
   }
 
   targetsOf(chunk: Chunk): Target[] {
@@ -133,20 +144,14 @@ export class BatchCall {
     const pending = this.#pending;
     this.#failed = new Map();
     this.#pending = [];
-    const open = new Map<string, Chunk>();
-    const chunks: Chunk[] = [];
+    const chunks = new Map<string, Chunk>();
     for (const index of pending) {
       const address = redirectOf(redirects.get(index)) ?? this.#pickFor(index, pick);
       if (address === undefined) continue;
-      let chunk = open.get(address);
-      if (chunk === undefined || chunk.indexes.length === UIDS_PER_REQUEST_MAX) {
-        chunk = { address, indexes: [] };
-        open.set(address, chunk);
-        chunks.push(chunk);
-      }
-      chunk.indexes.push(index);
+      if (!chunks.has(address)) chunks.set(address, { address, indexes: [] });
+      chunks.get(address)?.indexes.push(index);
     }
-    return chunks;
+    return [...chunks.values()];
   }
 
   /** Returns the owner's address, or records the item's failure and returns `undefined`. */
@@ -163,11 +168,11 @@ export class BatchCall {
     return undefined;
   }
 
-  /** Records a chunk's results, or one error for all its items. `isCancelled` means that the call ended the attempt. */
-  record(chunk: Chunk, answer: readonly (Seq | SeqError)[] | SeqError, isCancelled: boolean): void {
+  /** Records a chunk's results, or one error for all its items. `isStopped` means that the call has been stopped. */
+  record(chunk: Chunk, answer: readonly (Seq | SeqError)[] | SeqError, isStopped: boolean): void {
     for (const [at, index] of chunk.indexes.entries()) {
       const item = answer instanceof SeqError ? answer : (answer[at] as Seq | SeqError);
-      if (item instanceof SeqError) this.#fail(index, item, isCancelled);
+      if (item instanceof SeqError) this.#fail(index, item, isStopped && STOP_CODES.has(item.code));
       else this.#results[index] = item;
     }
   }

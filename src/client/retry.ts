@@ -1,10 +1,10 @@
-import { setMaxListeners } from 'node:events';
 import { unreachable } from '../base/assert.js';
-import { Canceller, type CancelSignal } from '../base/cancellation.js';
+import { Canceller, type CancelSignal, onAbort } from '../base/cancellation.js';
 import { type Clock, sleep } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { Random } from '../base/random.js';
 import { isSame } from '../model/version.js';
+import { afterReading } from '../rpc/client/keepalive.js';
 import { abortedError } from './errors.js';
 import type { ClientStats } from './metrics.js';
 import type { RetryOptions } from './options.js';
@@ -47,7 +47,7 @@ export function callOwner<Value>(
 
 /**
  * Runs `attempt` until it succeeds or `scope` ends. After a retryable SeqError it backs off or passes a redirect to the
- * next attempt; any other error ends the call. `failed` is the error of an attempt already made on the fast path.
+ * next attempt; any other error ends the call. `failed` is the error of an attempt made before the call had a scope.
  */
 export async function retry<Value>(
   deps: CallDependencies,
@@ -146,22 +146,20 @@ export class CallScope {
   #stopped: Promise<undefined> | undefined;
 
   /** `spentMs` is the part of the timeout that the call has already used. */
-  constructor(options: { readonly clock: Clock; readonly timeoutMs: number; readonly signal: AbortSignal | undefined; readonly spentMs?: number }) {
+  constructor(options: { readonly clock: Clock; readonly timeoutMs: number; readonly signal: CancelSignal | undefined; readonly spentMs?: number }) {
     const { clock, timeoutMs, signal, spentMs = 0 } = options;
     this.timeoutMs = timeoutMs;
     this.#clock = clock;
     const leftMs = Math.max(0, timeoutMs - spentMs);
     this.#deadlineMs = clock.nowMs() + leftMs;
-    const cancelTimer = clock.after(leftMs, () => this.#timeOut());
-    const onAbort = (): void => this.stop(abortedError(signal));
-    // Many calls may share one signal, so disable Node's listener leak warning.
-    if (signal !== undefined) setMaxListeners(0, signal);
-    signal?.addEventListener('abort', onAbort, { once: true });
+    const cancelTimer = afterReading(clock, leftMs, () => this.#timeOut());
+    const abort = (): void => this.stop(abortedError(signal));
+    const detach = onAbort([signal], abort);
     this.#cleanUp = () => {
       cancelTimer();
-      signal?.removeEventListener('abort', onAbort);
+      detach();
     };
-    if (signal?.aborted) onAbort();
+    if (signal?.aborted) abort();
   }
 
   /** Why the call must end (TIMEOUT, ABORTED or CLOSED), or `undefined` if it may continue. */

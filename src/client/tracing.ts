@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
 import { Tracing } from '../base/tracing.js';
-import type { FastCalls } from './fast-path.js';
 import type { CallMethod } from './metrics.js';
 import type { Target } from './routing/table.js';
 
@@ -18,14 +17,9 @@ export class CallTrace {
     return tracing && new CallTrace(tracing);
   }
 
-  /** Restricts the fast path, which creates no spans, to calls that are not traced. */
-  untraced(fast: FastCalls): FastCalls {
-    const isTraced = (): boolean => this.#tracing.active() !== undefined;
-    return {
-      next: (uid) => (isTraced() ? undefined : fast.next(uid)),
-      nextMany: (uids) => (isTraced() ? undefined : fast.nextMany(uids)),
-      run: (target, operation) => (isTraced() ? undefined : fast.run(target, operation)),
-    };
+  /** Whether a call that begins now belongs to a sampled trace. */
+  get isActive(): boolean {
+    return this.#tracing.active() !== undefined;
   }
 
   /** Runs a call inside its own span. `target` is `undefined` for `nextMany`. */

@@ -110,7 +110,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('floor-of-another-uid', {
     rule: 'H6: the number of one uid is no floor for another that shares its place',
     file: 'client/routing/reply-validator.ts',
-    from: 'return this.#words[at] === uidLow && this.#words[at + 1] === uidHigh ? at : -1;',
+    from: 'return this.#words[at] === idLow && this.#words[at + 1] === idHigh ? at : -1;',
     to: 'return at;',
     test: ['client/routing/watermarks.test.ts', 'never takes the number of one for that of the other'],
   }),
@@ -415,7 +415,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-key-epoch-unchecked', {
     rule: 'an answer of a former owner is rejected',
     file: 'client/routing/reply-validator.ts',
-    from: 'this.#cache.sectionOfSlot(uidLow, uidHigh)',
+    from: 'this.#cache.sectionOfSlot(idLow, idHigh)',
     to: '-1',
     test: ['client/counter.test.ts', 'rejects an answer from an earlier epoch'],
   }),

@@ -120,10 +120,10 @@ export class ReplyValidator {
    * which shows in an outdated epoch or in a number that is not above the floor. The rejected numbers become a gap.
    */
   validate(answer: Answer): SeqError | undefined {
-    const { uidLow, uidHigh, floorLow, floorHigh, count, low, high, epoch, key, detail } = answer;
+    const { idLow, idHigh, floorLow, floorHigh, count, low, high, epoch, key, detail } = answer;
     if (answer.lastHigh >= SEQ_HIGH_LIMIT || (count > 0 && low === 0 && high === 0)) return outOfRangeError(answer);
     if (detail?.kind === RESULT_KIND.stable && detail.stable > toBigInt(low, high)) return stableTooHighError(answer);
-    const section = key === undefined ? this.#cache.sectionAt(uidLow, uidHigh) : this.#cache.sectionOfSlot(uidLow, uidHigh);
+    const section = key === undefined ? this.#cache.sectionAt(idLow, idHigh) : this.#cache.sectionOfSlot(idLow, idHigh);
     const isCurrent = section < 0 || this.#watermarks.recordEpoch(section as SectionId, epoch);
     const isSame = high === floorHigh && low === floorLow;
     // `current` may return the floor itself.
@@ -131,7 +131,7 @@ export class ReplyValidator {
     if (!isCurrent || !isAboveFloor) return formerOwnerError(answer, isAboveFloor);
     const watermarks = key === undefined ? this.#watermarks : this.#keyWatermarks;
     // An upper bound was never allocated, so it cannot be a floor. Allocated numbers count even if marked inexact.
-    if (answer.isExact || count > 0) watermarks.recordSeq(uidLow, uidHigh, answer.lastLow, answer.lastHigh);
+    if (answer.isExact || count > 0) watermarks.recordSeq(idLow, idHigh, answer.lastLow, answer.lastHigh);
     return undefined;
   }
 
@@ -211,8 +211,8 @@ function stableTooHighError({ low, high, detail }: Answer): SeqError {
   return protocolError(`the stable number ${detail?.stable} is above the latest, ${toBigInt(low, high)}`);
 }
 
-function formerOwnerError({ uidLow, uidHigh, key, epoch }: Answer, isAboveFloor: boolean): SeqError {
-  const counter = key === undefined ? `uid ${toBigInt(uidLow, uidHigh)}` : `key ${show(key)}`;
+function formerOwnerError({ idLow, idHigh, key, epoch }: Answer, isAboveFloor: boolean): SeqError {
+  const counter = key === undefined ? `uid ${toBigInt(idLow, idHigh)}` : `key ${show(key)}`;
   const why = isAboveFloor ? '' : ' and not above what was seen';
   return new SeqError('UNAVAILABLE', `rejected an answer of a former owner: for ${counter} it is in epoch ${epoch}${why}`, { definite: false });
 }
@@ -260,9 +260,9 @@ export class HighWatermarks implements Floors {
   #newestVersion: Version = NO_VERSION;
 
   /** Returns the offset of the uid's watermark for floorLow() and floorHigh(), or -1 if it has none. */
-  find(uidLow: number, uidHigh: number): number {
-    const at = offsetOf(uidLow, uidHigh, this.#bucketBits);
-    return this.#words[at] === uidLow && this.#words[at + 1] === uidHigh ? at : -1;
+  find(idLow: number, idHigh: number): number {
+    const at = offsetOf(idLow, idHigh, this.#bucketBits);
+    return this.#words[at] === idLow && this.#words[at + 1] === idHigh ? at : -1;
   }
 
   floorLow(at: number): number {
@@ -277,15 +277,15 @@ export class HighWatermarks implements Floors {
     for (let at = 0; at < 2 * opCount; at += 2) this.recordSeq(uids[at] ?? 0, uids[at + 1] ?? 0, seqs[at] ?? 0, seqs[at + 1] ?? 0);
   }
 
-  recordSeq(uidLow: number, uidHigh: number, low: number, high: number): void {
-    const at = offsetOf(uidLow, uidHigh, this.#bucketBits);
+  recordSeq(idLow: number, idHigh: number, low: number, high: number): void {
+    const at = offsetOf(idLow, idHigh, this.#bucketBits);
     const words = this.#words;
-    if (words[at] === uidLow && words[at + 1] === uidHigh) {
+    if (words[at] === idLow && words[at + 1] === idHigh) {
       const knownHigh = words[at + 3] ?? 0;
       if (knownHigh > high || (knownHigh === high && (words[at + 2] ?? 0) >= low)) return;
     } else {
-      words[at] = uidLow;
-      words[at + 1] = uidHigh;
+      words[at] = idLow;
+      words[at + 1] = idHigh;
       this.#insertCount += 1;
     }
     words[at + 2] = low;
@@ -336,6 +336,6 @@ export class HighWatermarks implements Floors {
   }
 }
 
-function offsetOf(uidLow: number, uidHigh: number, bucketBits: number): number {
-  return (hashUid(uidLow, uidHigh) >>> (32 - bucketBits)) * WORDS_PER_BUCKET;
+function offsetOf(idLow: number, idHigh: number, bucketBits: number): number {
+  return (hashUid(idLow, idHigh) >>> (32 - bucketBits)) * WORDS_PER_BUCKET;
 }

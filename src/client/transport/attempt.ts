@@ -1,56 +1,44 @@
+import { assert } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import { highOf, lowOf, type Uint64Parts } from '../../base/uint64.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
-import type { Seq } from '../../model/ids.js';
+import type { RoutingTable } from '../../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
-import { stableAfterMsOf } from '../../model/stable.js';
-import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallOptions, Channel } from '../../rpc/client/channel.js';
+import { EXCHANGE_TURNS, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { seqFromWire, setMapFromWire, versionToWire } from '../../rpc/codec/model.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import { RouteServiceService as RouteService, SeqServiceService as SeqService } from '../../rpc/gen/seqsvr/v1/seq.js';
 import { protocolError } from '../errors.js';
 import type { ClientStats } from '../metrics.js';
+import type { CallTerms } from '../options.js';
 import type { OrderChecker } from '../order-checker.js';
+import type { CallScope } from '../retry.js';
 import { type AttemptEvents, ReplyValidator } from '../routing/reply-validator.js';
 import type { RoutingCache, Target } from '../routing/table.js';
-import { type AttemptScope, BatchOps, type Located, type Operation, SingleOp } from './operations.js';
+import type { FrameOp } from './operations.js';
+import { Batch, BatchRequest, idHighOf, idLowOf, type Items, sectionOf, SingleRequest } from './request.js';
 import { OperationStream } from './stream.js';
 
-export interface SeqRange {
-  /** The first allocated number. */
-  readonly first: bigint;
-  /** The last allocated number, inclusive. */
-  readonly last: bigint;
-}
+/** The longest timeout of a unary call that is repeated because this process was too busy to read its reply. */
+const BUSY_UNARY_MAX_MS = 10_000;
+/** The streams to one AllocSvr: for uids or for keys, each plain or STRICT. */
+const LANE_COUNT = 4;
 
-export interface CurrentSeq {
-  /** The last allocated number, or 0n if there is none. */
-  readonly seq: bigint;
-  /** False if `seq` is only an upper bound: for a key, or if nothing was allocated since the section changed owner. */
-  readonly exact: boolean;
-}
+/** What an attempt needs from its call. */
+export type AttemptScope = Pick<CallScope, 'stopError' | 'signal' | 'attempt'> & {
+  /** The number of attempts so far; counted only for traced calls. */
+  attemptCount?: number;
+};
 
-/** What the owner of a counter knows about the records that may still appear. */
-export interface Stability {
-  /** No record at or below this number can still appear. Absent if the owner does not know yet. */
-  readonly stable?: bigint;
-  /** No higher number has been allocated. It may be an upper bound that no record has. */
-  readonly latest: bigint;
-  /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
-  readonly latestStableInMs: number;
-}
-
-/** The counter and the conditions of a single operation. */
-interface Request {
+/** The counter and the conditions of an attempt. */
+interface Attempt {
   readonly target: Target;
-  readonly floor?: bigint;
+  readonly floor?: bigint | undefined;
   readonly strict?: boolean;
 }
-
-const CURRENT: Operation<CurrentSeq> = { count: 0, intent: undefined, read: (seq, exact) => ({ seq, exact }) };
 
 /** What Attempts needs of a ChannelPool. */
 export interface Channels {
@@ -71,11 +59,11 @@ export class Attempts {
   readonly #validator: ReplyValidator;
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
-  /** Streams by address. STRICT calls are slower and use separate streams so that they do not delay the others. */
-  readonly #streams = { plain: new Map<string, OperationStream>(), strict: new Map<string, OperationStream>() };
-  /** Keys have streams of their own, because a frame has uids or keys. */
-  readonly #keyStreams = { plain: new Map<string, OperationStream>(), strict: new Map<string, OperationStream>() };
-  readonly #allStreams = [...Object.values(this.#streams), ...Object.values(this.#keyStreams)];
+  /** The streams to each address, by lane. */
+  readonly #streams = new Map<string, (OperationStream | undefined)[]>();
+  /** The streams to the AllocSvrs of `#table`, by their index in it and by lane. This spares each call a lookup. */
+  #ownerStreams: (OperationStream | undefined)[] = [];
+  #table: RoutingTable | undefined;
 
   /** `setsVersion` returns the version of the client's set map, or 0 if it has none. */
   constructor(options: {
@@ -101,58 +89,50 @@ export class Attempts {
     return this.#validator;
   }
 
-  async run<Value>(
-    address: string,
-    { target, floor = 0n, strict = false }: Request,
-    operation: Operation<Value>,
-    scope: AttemptScope,
-  ): Promise<Value> {
-    const counter = this.#locate(target);
-    const op = new SingleOp({ address, counter, operation, floor, scope, span: this.#spanOf(address, counter, scope) });
-    return op.sendOn(this.streamTo(address, strict, counter.key !== undefined));
+  /** Returns the stream to the owner of a request's counter, or `undefined` if the table names none. */
+  ownerStream<Value>(request: SingleRequest<Value>): OperationStream | undefined {
+    const alloc = this.#cache.allocOf(sectionOf(this.#cache, request.target, request.idLow(), request.idHigh()));
+    return this.#streamToAlloc(alloc, laneOf(typeof request.target === 'string', request.terms.strict));
   }
 
-  next(address: string, request: Request & { readonly count: number }, scope: AttemptScope): Promise<SeqRange> {
-    const { count } = request;
-    return this.run(address, request, { count, intent: undefined, read: (first) => ({ first, last: first + BigInt(count - 1) }) }, scope);
+  /** Sends each counter of a new batch to its owner. All must have one. */
+  sendToOwners(batch: Batch, terms: CallTerms): void {
+    batch.indexesByAlloc.forEach((indexes, alloc) => {
+      const stream = this.#streamToAlloc(alloc, laneOf(typeof batch.targets[0] === 'string', terms.strict));
+      assert(stream !== undefined, 'the table names the owners of its sections');
+      new BatchRequest(batch, indexes, terms).sendOn(stream);
+    });
   }
 
-  /** Returns one result per counter, in input order. The counters are all uids or all keys. */
-  async nextMany(address: string, targets: readonly Target[], scope: AttemptScope, strict = false): Promise<(Seq | SeqError)[]> {
-    const counters = targets.map((target) => this.#locate(target));
-    const ops = new BatchOps({ address, counters, scope, span: this.#spanOf(address, counters[0], scope) });
-    return ops.sendOn(this.streamTo(address, strict, typeof targets[0] === 'string'));
+  /** Makes an attempt at `address` that ends with its scope. */
+  run<Value>(address: string, attempt: Attempt, op: FrameOp<Value>, scope: AttemptScope): Promise<Value> {
+    return this.#attempt(address, attempt, scope, (stream, terms) => new SingleRequest(this.#cache, attempt.target, op, terms).sendOn(stream));
   }
 
-  current(address: string, request: Request, scope: AttemptScope): Promise<CurrentSeq> {
-    return this.run(address, request, CURRENT, scope);
-  }
-
-  stability(address: string, request: Request, scope: AttemptScope): Promise<Stability> {
-    const read: Operation<Stability>['read'] = (latest, _isExact, detail) => {
-      if (detail?.kind === RESULT_KIND.stable) return { stable: detail.stable, latest, latestStableInMs: detail.durationMs };
-      if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs };
-      // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
-      return { latest, latestStableInMs: stableAfterMsOf(this.#cache.table ?? {}) };
-    };
-    return this.run(address, request, { count: 0, intent: { kind: OP_KIND.stable, id: '', mayBeKnown: false }, read }, scope);
+  /** Does for a batch what run() does. The counters are all uids or all keys, and there is at least one. */
+  nextMany(address: string, targets: readonly Target[], scope: AttemptScope, strict = false): Promise<Items> {
+    const send = (stream: OperationStream, terms: CallTerms): Promise<Items> =>
+      new Promise((resolve) => new BatchRequest(new Batch(this.#cache, targets, resolve), [...targets.keys()], terms).sendOn(stream));
+    return this.#attempt(address, { target: targets[0] as Target, strict }, scope, send);
   }
 
   /** Advances the counter to at least `to` and returns its value. */
   async advance(address: string, { target, to }: { readonly target: Target; readonly to: bigint }, scope: AttemptScope): Promise<bigint> {
     if (scope.stopError !== undefined) throw scope.stopError.with({ definite: true });
-    const { low: uidLow, high: uidHigh, key } = this.#locate(target);
+    const [idLow, idHigh] = [idLowOf(this.#cache, target), idHighOf(this.#cache, target)];
+    const key = typeof target === 'string' ? target : undefined;
     return this.#callUnary(address, async () => {
-      const channel = this.#pool.to(address);
-      const reply = await (typeof target === 'string'
-        ? channel.call(SeqService.advanceKey, { key: target, to, ...this.#versions(false) }, scope.attempt())
-        : channel.call(SeqService.advance, { uid: target, to, ...this.#versions(false) }, scope.attempt()));
+      const reply = await this.#callPatiently(scope.attempt(), (options) =>
+        typeof target === 'string'
+          ? this.#pool.to(address).call(SeqService.advanceKey, { key: target, to, ...this.#versions(false) }, options)
+          : this.#pool.to(address).call(SeqService.advance, { uid: target, to, ...this.#versions(false) }, options),
+      );
       const refusal = this.#validator.checkReply(address, reply);
       if (refusal !== undefined) throw refusal;
       const seq = seqFromWire(reply.seq);
       if (seq < to) throw protocolError(`the counter is at ${seq} after advancing to ${to}`);
       const [low, high] = [lowOf(seq), highOf(seq)];
-      const request = { uidLow, uidHigh, key, floorLow: 0, floorHigh: 0, count: 0, isExact: true, returnedBefore: 0 };
+      const request = { idLow, idHigh, key, floorLow: 0, floorHigh: 0, count: 0, isExact: true, returnedBefore: 0 };
       const error = this.#validator.validate({ ...request, low, high, lastLow: low, lastHigh: high, epoch: Number(reply.epoch) });
       if (error !== undefined) throw error;
       return seq;
@@ -163,7 +143,7 @@ export class Attempts {
   getRoute(address: string, options: CallOptions): Promise<void> {
     return this.#callUnary(address, async () => {
       const request = { routingVersion: this.#versions(true).routingVersion, setsVersion: BigInt(this.#setsVersion()) };
-      const reply = await this.#pool.to(address).call(RouteService.getRoute, request, options);
+      const reply = await this.#callPatiently(options, (given) => this.#pool.to(address).call(RouteService.getRoute, request, given));
       if (reply.routing !== undefined || reply.routingDelta !== undefined) this.#validator.applyRouting(reply);
       else if (this.#cache.table === undefined) throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
       // AFTER the table, which may show that the node belongs to another cluster.
@@ -171,58 +151,91 @@ export class Attempts {
     });
   }
 
-  /** Returns the stream to an address, creating it if necessary. */
-  streamTo(address: string, strict: boolean, hasKeys = false): OperationStream {
-    const both = hasKeys ? this.#keyStreams : this.#streams;
-    const streams = strict ? both.strict : both.plain;
-    let stream = streams.get(address);
-    if (stream === undefined) {
-      stream = new OperationStream({
-        channel: () => this.#pool.to(address),
-        clock: this.#clock,
-        handler: this.#validator.handlerFor(address, hasKeys),
-        strict,
-        hasKeys,
-      });
-      streams.set(address, stream);
-    }
-    return stream;
-  }
-
   /** Retires the streams to all other addresses. */
   keepOnly(inUse: ReadonlySet<string>): void {
-    for (const streams of this.#allStreams) {
-      for (const [address, stream] of streams) {
-        if (inUse.has(address)) continue;
-        streams.delete(address);
-        stream.retire();
-      }
+    for (const [address, lanes] of this.#streams) {
+      if (inUse.has(address)) continue;
+      this.#streams.delete(address);
+      for (const stream of lanes) stream?.retire();
     }
   }
 
   get underWay(): UnderWay {
-    return sumUnderWay(this.#allStreams.flatMap((streams) => [...streams.values()]).map((stream) => stream.underWay));
+    return sumUnderWay([...this.#streams.values()].flat().map((stream) => stream?.underWay ?? {}));
   }
 
   close(error: SeqError): void {
-    for (const streams of this.#allStreams) for (const stream of streams.values()) stream.close(error);
+    for (const lanes of this.#streams.values()) for (const stream of lanes) stream?.close(error);
   }
 
-  /** Throws INVALID_ARGUMENT for a key unless the table has key slots, so that no older node is ever sent a key. */
-  #locate(target: Target): Located {
-    if (typeof target === 'string') return { low: this.#cache.slotOf(target), high: this.#cache.keySlotsVersion, key: target };
-    return { low: lowOf(target), high: highOf(target), key: undefined };
+  #streamToAlloc(alloc: number, lane: number): OperationStream | undefined {
+    const { table } = this.#cache;
+    const owner = alloc < 0 ? undefined : table?.allocs[alloc];
+    if (owner === undefined) return undefined;
+    if (table !== this.#table) [this.#table, this.#ownerStreams] = [table, []];
+    return (this.#ownerStreams[alloc * LANE_COUNT + lane] ??= this.#streamTo(owner.address, lane));
+  }
+
+  /** Returns the stream to an address, creating it if necessary. */
+  #streamTo(address: string, lane: number): OperationStream {
+    const lanes = this.#streams.get(address) ?? [];
+    this.#streams.set(address, lanes);
+    const [hasKeys, strict] = [lane % 2 === 1, lane >= 2];
+    return (lanes[lane] ??= new OperationStream({
+      channel: () => this.#pool.to(address),
+      clock: this.#clock,
+      handler: this.#validator.handlerFor(address, hasKeys),
+      strict,
+      hasKeys,
+    }));
+  }
+
+  async #attempt<Value>(
+    address: string,
+    { target, floor, strict = false }: Attempt,
+    scope: AttemptScope,
+    send: (stream: OperationStream, terms: CallTerms) => Promise<Value>,
+  ): Promise<Value> {
+    if (scope.stopError !== undefined) throw scope.stopError.with({ definite: true });
+    const span = this.#spanOf(address, target, scope);
+    // The scope enforces the deadline.
+    const terms = { timeoutMs: Number.POSITIVE_INFINITY, signal: scope.signal, strict, floor, span };
+    try {
+      const value = await send(this.#streamTo(address, laneOf(typeof target === 'string', strict)), terms);
+      span?.end();
+      return value;
+    } catch (error) {
+      span?.fail(error instanceof SeqError ? error.code : 'INTERNAL');
+      throw error;
+    }
   }
 
   /** Starts a span for an attempt if its call belongs to a sampled trace. */
-  #spanOf(address: string, counter: Located | undefined, scope: AttemptScope): Span | undefined {
-    const span = this.#tracing?.child('client.attempt', { kind: 'client' });
-    if (span === undefined || counter === undefined) return undefined;
+  #spanOf(address: string, target: Target, scope: AttemptScope): Span | undefined {
+    if (this.#tracing?.active() === undefined) return undefined;
     scope.attemptCount = (scope.attemptCount ?? 0) + 1;
-    const { low, high, key } = counter;
-    const section = key === undefined ? this.#cache.sectionAt(low, high) : this.#cache.sectionOfSlot(low, high);
-    span.set({ 'server.address': address, 'seqsvr.attempt': scope.attemptCount, 'seqsvr.section': section });
-    return span;
+    const section = sectionOf(this.#cache, target, idLowOf(this.#cache, target), idHighOf(this.#cache, target));
+    const attributes = { 'server.address': address, 'seqsvr.attempt': scope.attemptCount, 'seqsvr.section': section };
+    return this.#tracing.child('client.attempt', { kind: 'client', attributes });
+  }
+
+  /** Makes an idempotent call. It is repeated once, with more time, if this process was too busy to read the reply. */
+  async #callPatiently<Value>(options: CallOptions, call: (options: CallOptions) => Promise<Value>): Promise<Value> {
+    const clock = this.#clock;
+    const sinceMs = clock.nowMs();
+    const isBusy = (): boolean => wasTooBusy({ sinceMs, dueMs: sinceMs + options.timeoutMs, nowMs: clock.nowMs() });
+    try {
+      return await call(options);
+    } catch (error) {
+      if (!SeqError.is(error, 'TIMEOUT')) throw error;
+      // A timer can be punctual by chance, between two long turns.
+      if (!isBusy()) await new Promise<void>((resolve) => clock.defer(resolve));
+      if (!isBusy()) throw error;
+    }
+    const timeoutMs = Math.min(EXCHANGE_TURNS * (clock.nowMs() - sinceMs), BUSY_UNARY_MAX_MS);
+    return call({ ...options, timeoutMs }).catch((error: unknown) => {
+      throw error instanceof SeqError ? error.with({ definite: false }) : error;
+    });
   }
 
   async #callUnary<Value>(address: string, send: () => Promise<Value>): Promise<Value> {
@@ -238,10 +251,8 @@ export class Attempts {
 
   /** Redirects queued operations whose section has a different owner in the new table. */
   #redirectQueued(): void {
-    for (const streams of this.#allStreams) {
-      for (const [address, stream] of streams) {
-        if (stream.isWaiting) stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
-      }
+    for (const [address, lanes] of this.#streams) {
+      for (const stream of lanes) if (stream?.isWaiting) stream.failQueued((low, high) => this.#movedFrom(address, { low, high }, stream.hasKeys));
     }
   }
 
@@ -256,6 +267,11 @@ export class Attempts {
     const { routingVersion, heardVersion } = this.#validator.versions(isChecked);
     return { routingVersion: toWire(routingVersion), heardVersion: toWire(heardVersion) };
   }
+}
+
+/** A frame has uids or keys. STRICT calls are slower, and have their own streams so that they do not delay others. */
+function laneOf(isKey: boolean, strict: boolean): number {
+  return (isKey ? 1 : 0) + (strict ? 2 : 0);
 }
 
 function toWire(version: Version): common.Version | undefined {

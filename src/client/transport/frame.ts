@@ -1,14 +1,14 @@
 import type { SeqError } from '../../base/errors.js';
 import type { Span } from '../../base/tracing.js';
-import { isAbove, type Uint64Parts } from '../../base/uint64.js';
+import { highOf, isAbove, lowOf } from '../../base/uint64.js';
 import { KEY_BYTES_MAX } from '../../model/keys.js';
 import { OP_KIND, type OpsReply, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, type TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, RESERVATION_ID_BYTES_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { protocolError } from '../errors.js';
+import type { CallTerms } from '../options.js';
 
 const TWO_32 = 2 ** 32;
-const NO_FLOOR: Uint64Parts = { low: 0, high: 0 };
 /** The initial capacity of a frame, in operations. */
 const INITIAL_CAPACITY = 16;
 /** A frame with more bytes of keys and reservation ids is full, because the next operation might not fit. */
@@ -38,24 +38,22 @@ export interface AnswerDetail {
  */
 export interface Ops {
   readonly size: number;
-  /** The floor that the caller passed, if any. Only a single operation can have one. */
-  readonly floor?: Uint64Parts | undefined;
-  /** The span of the attempt, if its call is traced. */
-  readonly span?: Span | undefined;
+  readonly terms: Pick<CallTerms, 'timeoutMs' | 'floor' | 'span'>;
   /** Only a single operation can have an intent. */
   readonly intent?: Intent | undefined;
-  /** Required on a stream for keys. There uidLow() is the key's slot and uidHigh() is RoutingCache.keySlotsVersion. */
+  /** Required on a stream for keys. */
   key?(index: number): string | undefined;
-  uidLow(index: number): number;
-  uidHigh(index: number): number;
+  /** Two 32-bit words identify a counter: the halves of a uid, or a key's slot and RoutingCache.keySlotsVersion. */
+  idLow(index: number): number;
+  idHigh(index: number): number;
   /** How many consecutive numbers to allocate; 0 reads the last allocated number. */
   count(index: number): number;
-  /** The deadline on the monotonic clock, or Infinity if a CallScope enforces it. */
-  readonly deadlineMs: number;
+  /** The deadline on the monotonic clock. The stream sets it from `terms` in the turn that queues the operations. */
+  deadlineMs: number;
+  /** Set when the first operation is sent. Its outcome is unknown from then until an answer arrives. */
+  isSent: boolean;
   /** Whether the caller has stopped waiting, so that unsent operations can be skipped. */
   readonly isDone: boolean;
-  /** Called when the operations starting at `from` are sent. Their outcome is unknown until an answer arrives. */
-  sent(from: number): void;
   /** Delivers the first number as 32-bit halves. For count 0 it is the last number, or a bound unless `isExact`. */
   answered(index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void;
   failed(index: number, error: SeqError): void;
@@ -89,8 +87,8 @@ export interface PlainAnswers {
 
 /** An operation and its answer. One instance is reused to avoid allocations. */
 export interface Answer {
-  uidLow: number;
-  uidHigh: number;
+  idLow: number;
+  idHigh: number;
   floorLow: number;
   floorHigh: number;
   count: number;
@@ -111,8 +109,8 @@ export interface Answer {
 }
 
 const ANSWER: Answer = {
-  uidLow: 0,
-  uidHigh: 0,
+  idLow: 0,
+  idHigh: 0,
   floorLow: 0,
   floorHigh: 0,
   count: 0,
@@ -130,7 +128,7 @@ const ANSWER: Answer = {
 
 /** Looks up the highest number received for a uid. find() returns the offset that the other methods take. */
 export interface Floors {
-  find(uidLow: number, uidHigh: number): number;
+  find(idLow: number, idHigh: number): number;
   floorLow(at: number): number;
   floorHigh(at: number): number;
 }
@@ -213,12 +211,14 @@ export class SentFrame {
     if (end === from) return end;
     const waiters = this.#waiters;
     const { waiterIndexes, counts, uids, floors } = this.#requests;
-    const { low: floorLow, high: floorHigh } = ops.floor ?? NO_FLOOR;
+    const { floor, span } = ops.terms;
+    const floorLow = floor === undefined ? 0 : lowOf(floor);
+    const floorHigh = floor === undefined ? 0 : highOf(floor);
     for (let waiterIndex = from, index = this.opCount; waiterIndex < end; waiterIndex++, index++) {
       waiters[index] = ops;
       waiterIndexes[index] = waiterIndex;
-      uids[2 * index] = ops.uidLow(waiterIndex);
-      uids[2 * index + 1] = ops.uidHigh(waiterIndex);
+      uids[2 * index] = ops.idLow(waiterIndex);
+      uids[2 * index + 1] = ops.idHigh(waiterIndex);
       floors[2 * index] = floorLow;
       floors[2 * index + 1] = floorHigh;
       const count = ops.count(waiterIndex);
@@ -226,8 +226,8 @@ export class SentFrame {
       if (count !== 1) this.hasCounts = true;
     }
     this.opCount += end - from;
-    ops.sent(from);
-    if (ops.span !== undefined) this.#attachSpan(ops.span);
+    ops.isSent = true;
+    if (span !== undefined) this.#attachSpan(span);
     this.#pendingCount += end - from;
     if (ops.deadlineMs < this.deadlineMs) this.deadlineMs = ops.deadlineMs;
     return end;
@@ -384,8 +384,8 @@ export class SentFrame {
     const high = this.#seqs.words[2 * at + 1] ?? 0;
     if (this.hasKeys) ANSWER.key = this.#waiters[index]?.key?.(waiterIndexes[index] ?? 0) ?? '';
     ANSWER.epoch = epochAt(reply, at);
-    ANSWER.uidLow = uids[2 * index] ?? 0;
-    ANSWER.uidHigh = uids[2 * index + 1] ?? 0;
+    ANSWER.idLow = uids[2 * index] ?? 0;
+    ANSWER.idHigh = uids[2 * index + 1] ?? 0;
     ANSWER.floorLow = floors[2 * index] ?? 0;
     ANSWER.floorHigh = floors[2 * index + 1] ?? 0;
     ANSWER.count = count;

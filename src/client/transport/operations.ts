@@ -1,19 +1,36 @@
-import { SeqError } from '../../base/errors.js';
-import type { Span } from '../../base/tracing.js';
-import { toBigInt, type Uint64Parts, highOf, lowOf } from '../../base/uint64.js';
-import type { Seq } from '../../model/ids.js';
-import type { CallScope } from '../retry.js';
-import type { AnswerDetail, Intent, Ops } from './frame.js';
-import type { OperationStream } from './stream.js';
+import { stableAfterMsOf, type WriteTerms } from '../../model/stable.js';
+import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
+import type { CallMethod } from '../metrics.js';
+import type { AnswerDetail, Intent } from './frame.js';
 
-/** What an attempt needs from its call. It is read at send time, because the attempt may be queued first. */
-export type AttemptScope = Pick<CallScope, 'stopError' | 'signal' | 'attempt'> & {
-  /** The number of attempts so far; counted only for traced calls. */
-  attemptCount?: number;
-};
+export interface SeqRange {
+  /** The first allocated number. */
+  readonly first: bigint;
+  /** The last allocated number, inclusive. */
+  readonly last: bigint;
+}
 
-/** One operation on a counter, and how to interpret its answer. */
-export interface Operation<Value> {
+export interface CurrentSeq {
+  /** The last allocated number, or 0n if there is none. */
+  readonly seq: bigint;
+  /** False if `seq` is only an upper bound: for a key, or if nothing was allocated since the section changed owner. */
+  readonly exact: boolean;
+}
+
+/** What the owner of a counter knows about the records that may still appear. */
+export interface Stability {
+  /** No record at or below this number can still appear. Absent if the owner does not know yet. */
+  readonly stable?: bigint;
+  /** No higher number has been allocated. It may be an upper bound that no record has. */
+  readonly latest: bigint;
+  /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
+  readonly latestStableInMs: number;
+}
+
+/** How an operation on one counter is written in a frame, and how its answer is read. */
+export interface FrameOp<Value> {
+  /** The name of the call in metrics and traces. */
+  readonly method: CallMethod;
   /** How many consecutive numbers to allocate; 0 allocates none. */
   readonly count: number;
   readonly intent: Intent | undefined;
@@ -21,188 +38,27 @@ export interface Operation<Value> {
   readonly read: (seq: bigint, isExact: boolean, detail: AnswerDetail | undefined) => Value;
 }
 
-/** How frames identify a counter: by the halves of a uid, or by a key with its slot (see Ops.key). */
-export interface Located extends Uint64Parts {
-  readonly key: string | undefined;
+export const NEXT: FrameOp<bigint> = { method: 'next', count: 1, intent: undefined, read: (seq) => seq };
+
+export const CURRENT: FrameOp<CurrentSeq> = { method: 'current', count: 0, intent: undefined, read: (seq, exact) => ({ seq, exact }) };
+
+export function rangeOp(count: number): FrameOp<SeqRange> {
+  return { method: 'nextRange', count, intent: undefined, read: (first) => ({ first, last: first + BigInt(count - 1) }) };
 }
 
-interface OpsOptions {
-  readonly address: string;
-  readonly scope: AttemptScope;
-  /** The attempt's span, which ends with the operations; `undefined` if the call is not traced. */
-  readonly span: Span | undefined;
-}
-
-/** Operations of the slow path. They fail as soon as their call's scope ends, whether or not they were sent. */
-abstract class ScopedOps<Value> implements Ops {
-  abstract readonly size: number;
-  readonly deadlineMs = Number.POSITIVE_INFINITY;
-  readonly #address: string;
-  readonly #scope: AttemptScope;
-  readonly span: Span | undefined;
-  readonly #onStop = (): void => this.#stop();
-  #isSent = false;
-  #isDone = false;
-  #resolve: (value: Value) => void = () => undefined;
-  #reject: (error: SeqError) => void = () => undefined;
-
-  constructor({ address, scope, span }: OpsOptions) {
-    this.#address = address;
-    this.span = span;
-    this.#scope = scope;
-  }
-
-  /** Sends the operations and returns their result. */
-  sendOn(stream: Pick<OperationStream, 'send'>): Promise<Value> {
-    return new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-      if (this.isDone) return;
-      this.#scope.signal.addEventListener('abort', this.#onStop, { once: true });
-      stream.send(this);
-    });
-  }
-
-  /** Polls the scope, because its timer may fire late in a busy process. */
-  get isDone(): boolean {
-    if (!this.#isDone && this.#scope.stopError !== undefined) this.#stop();
-    return this.#isDone;
-  }
-
-  abstract uidLow(index: number): number;
-  abstract uidHigh(index: number): number;
-  abstract count(index: number): number;
-  abstract answered(index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void;
-  abstract failed(index: number, error: SeqError): void;
-
-  sent(): void {
-    this.#isSent = true;
-  }
-
-  protected resolve(value: Value): void {
-    if (!this.#end()) return;
-    this.span?.end();
-    this.#resolve(value);
-  }
-
-  protected reject(error: SeqError): void {
-    if (!this.#end()) return;
-    this.span?.fail(error.code);
-    this.#reject(error);
-  }
-
-  /** Returns false if the operations had already ended. */
-  #end(): boolean {
-    if (this.#isDone) return false;
-    this.#isDone = true;
-    this.#scope.signal.removeEventListener('abort', this.#onStop);
-    return true;
-  }
-
-  #stop(): void {
-    const { stopError } = this.#scope;
-    if (!this.#isSent && stopError !== undefined) return this.reject(stopError.with({ definite: true }));
-    this.reject(
-      new SeqError('ABORTED', 'the call was aborted by its signal', {
-        definite: !this.#isSent,
-        endpoint: this.#address,
-        attempts: this.#isSent ? 1 : 0,
-      }),
-    );
-  }
-}
-
-/** A single operation of any kind. */
-export class SingleOp<Value> extends ScopedOps<Value> {
-  readonly size = 1;
-  readonly floor: Uint64Parts | undefined;
-  readonly intent: Intent | undefined;
-  readonly #counter: Located;
-  readonly #operation: Operation<Value>;
-
-  /** A `floor` of 0 means no floor. */
-  constructor(options: OpsOptions & { readonly counter: Located; readonly operation: Operation<Value>; readonly floor: bigint }) {
-    super(options);
-    this.floor = options.floor === 0n ? undefined : { low: lowOf(options.floor), high: highOf(options.floor) };
-    this.intent = options.operation.intent;
-    this.#counter = options.counter;
-    this.#operation = options.operation;
-  }
-
-  key(): string | undefined {
-    return this.#counter.key;
-  }
-
-  uidLow(): number {
-    return this.#counter.low;
-  }
-
-  uidHigh(): number {
-    return this.#counter.high;
-  }
-
-  count(): number {
-    return this.#operation.count;
-  }
-
-  answered(_index: number, low: number, high: number, isExact: boolean, detail?: AnswerDetail): void {
-    this.resolve(this.#operation.read(toBigInt(low, high), isExact, detail));
-  }
-
-  failed(_index: number, error: SeqError): void {
-    this.reject(error);
-  }
-}
-
-/** Allocates one number for each counter. Each result is a number or an error. */
-export class BatchOps extends ScopedOps<(Seq | SeqError)[]> {
-  readonly #counters: readonly Located[];
-  readonly #items: (Seq | SeqError)[] = [];
-  #pendingCount: number;
-
-  constructor(options: OpsOptions & { readonly counters: readonly Located[] }) {
-    super(options);
-    this.#counters = options.counters;
-    this.#pendingCount = options.counters.length;
-  }
-
-  get size(): number {
-    return this.#counters.length;
-  }
-
-  key(index: number): string | undefined {
-    return this.#counters[index]?.key;
-  }
-
-  uidLow(index: number): number {
-    return this.#counters[index]?.low ?? 0;
-  }
-
-  uidHigh(index: number): number {
-    return this.#counters[index]?.high ?? 0;
-  }
-
-  count(): number {
-    return 1;
-  }
-
-  answered(index: number, low: number, high: number): void {
-    this.#settle(index, toBigInt(low, high) as Seq);
-  }
-
-  failed(index: number, error: SeqError): void {
-    this.#settle(index, error);
-  }
-
-  #settle(index: number, item: Seq | SeqError): void {
-    this.#items[index] = item;
-    this.#pendingCount -= 1;
-    if (this.#pendingCount === 0) this.resolve(this.#items);
-  }
+/** `terms` returns the write terms of the counter's set at the time of the answer. */
+export function stabilityOp(terms: () => WriteTerms): FrameOp<Stability> {
+  const read: FrameOp<Stability>['read'] = (latest, _isExact, detail) => {
+    if (detail?.kind === RESULT_KIND.stable) return { stable: detail.stable, latest, latestStableInMs: detail.durationMs };
+    if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs };
+    // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
+    return { latest, latestStableInMs: stableAfterMsOf(terms()) };
+  };
+  return { method: 'current', count: 0, intent: { kind: OP_KIND.stable, id: '', mayBeKnown: false }, read };
 }
 
 /** Returns the operation to send after an attempt that may have reached an owner. */
-export function repeatOf<Value>(operation: Operation<Value>): Operation<Value> {
-  const { intent } = operation;
-  return intent === undefined || intent.id === '' ? operation : { ...operation, intent: { ...intent, mayBeKnown: true } };
+export function repeatOf<Value>(op: FrameOp<Value>): FrameOp<Value> {
+  const { intent } = op;
+  return intent === undefined || intent.id === '' ? op : { ...op, intent: { ...intent, mayBeKnown: true } };
 }

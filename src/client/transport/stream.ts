@@ -1,12 +1,10 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
-import type { Span } from '../../base/tracing.js';
-import type { Uint64Parts } from '../../base/uint64.js';
 import type { UnderWay } from '../../base/under-way.js';
 import type { Version } from '../../model/version.js';
 import type { Channel, StreamError } from '../../rpc/client/channel.js';
-import { timeoutFactorAt } from '../../rpc/client/keepalive.js';
+import { afterReading, BUSY_RECHECK_MS, timeoutFactorAt, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { encodeOpsFrame, exchangeMethod, MESSAGE_SCRATCH, type OpsClientStream, type OpsReply } from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
@@ -89,23 +87,12 @@ export class OperationStream {
   #isFlushScheduled = false;
   #cancelTimer: (() => void) | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
-  /** The time of the current turn; NaN until it is read. */
-  #nowMs = Number.NaN;
   #isClosed = false;
   #isRetired = false;
 
   constructor(options: OperationStreamOptions) {
     this.#options = options;
     this.#replies = new FairQueue(options.clock, { tasksPerTurn: 1 });
-  }
-
-  /** Returns the monotonic time, read once per turn. That is precise enough for deadlines. */
-  turnMs(): number {
-    if (Number.isNaN(this.#nowMs)) {
-      this.#nowMs = this.#options.clock.nowMs();
-      this.#scheduleFlush();
-    }
-    return this.#nowMs;
   }
 
   get hasKeys(): boolean {
@@ -133,13 +120,21 @@ export class OperationStream {
     this.#queue.push(ops);
     // A batch shares a frame with other calls of this turn, unless the stream is idle.
     const isReady = ops.size === 1 ? this.#queue.opCount >= FLUSH_THRESHOLD_OPS : this.#unansweredCount === 0;
-    if (!isReady || !this.#canSend()) return this.#scheduleFlush();
-    this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
+    if (isReady && this.#canSend()) this.#sendFrame(ops.size === 1 ? FLUSH_THRESHOLD_OPS : OPS_PER_FRAME_MAX);
+    if (this.isWaiting) this.#scheduleFlush();
   }
 
-  /** Fails the queued operations for which `errorFor` returns an error. */
-  failQueued(errorFor: (uidLow: number, uidHigh: number) => SeqError | undefined): void {
-    this.#queue.drop(errorFor);
+  /** Fails each queued request for all of whose unsent operations `errorFor` returns an error. */
+  failQueued(errorFor: (idLow: number, idHigh: number) => SeqError | undefined): void {
+    this.#queue.drop((ops, from) => {
+      const errors: SeqError[] = [];
+      for (let index = from; index < ops.size; index++) {
+        const error = errorFor(ops.idLow(index), ops.idHigh(index));
+        if (error === undefined) return undefined;
+        errors[index] = error;
+      }
+      return errors;
+    });
   }
 
   /** Closes the stream once its remaining operations are answered. No further operations may be sent. */
@@ -153,7 +148,8 @@ export class OperationStream {
     this.#isClosed = true;
     this.#cancelTimer?.();
     this.#abandon(error.with({ definite: false }));
-    this.#queue.fail(error.with({ definite: true }));
+    const unsent = error.with({ definite: true });
+    this.#queue.drop(() => unsent);
   }
 
   #canSend(): boolean {
@@ -169,17 +165,18 @@ export class OperationStream {
   readonly #endTurn = (): void => {
     this.#isFlushScheduled = false;
     this.#flush();
-    this.#nowMs = Number.NaN;
   };
 
   #flush(): void {
     while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed) this.#sendFrame(OPS_PER_FRAME_MAX);
+    if (this.isWaiting) this.#queue.advance(this.#options.clock.nowMs());
     this.#armTimer(this.#queue.deadlineMs);
   }
 
   #sendFrame(limit: number): void {
-    const { handler, strict, hasKeys = false } = this.#options;
-    const nowMs = this.turnMs();
+    const { clock, handler, strict, hasKeys = false } = this.#options;
+    const nowMs = clock.nowMs();
+    this.#queue.advance(nowMs);
     const frame = this.#freeFrames.pop() ?? new SentFrame(hasKeys);
     const opCountMax = Math.min(limit, this.#queue.opCount);
     frame.begin({ id: this.#nextId(), sentAtMs: nowMs, deadlineMs: nowMs + ATTEMPT_MAX_MS, opCountMax });
@@ -302,7 +299,7 @@ export class OperationStream {
     if (atMs >= this.#timerAtMs || this.#isClosed) return;
     this.#cancelTimer?.();
     this.#timerAtMs = atMs;
-    this.#cancelTimer = this.#options.clock.after(Math.max(0, atMs - this.#options.clock.nowMs()), () => {
+    this.#cancelTimer = afterReading(this.#options.clock, Math.max(0, atMs - this.#options.clock.nowMs()), () => {
       this.#timerAtMs = Number.POSITIVE_INFINITY;
       this.#expire(this.#options.clock.nowMs(), atMs);
     });
@@ -311,16 +308,17 @@ export class OperationStream {
   #expire(nowMs: number, dueMs: number): void {
     // A late timer shows that this process is too busy to finish connecting. Starting over would add to its load.
     const isConnecting = this.#lastReplyAtMs === Number.NEGATIVE_INFINITY;
-    const limitMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : ATTEMPT_MAX_MS;
-    this.#queue.expire(nowMs);
+    let limitMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : ATTEMPT_MAX_MS;
+    this.#queue.advance(nowMs);
     const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + limitMs <= nowMs);
-    if (stalled !== undefined) {
+    if (stalled !== undefined && wasTooBusy({ sinceMs: stalled.sentAtMs, dueMs, nowMs })) limitMs = nowMs - stalled.sentAtMs + BUSY_RECHECK_MS;
+    else if (stalled !== undefined) {
       if (stalled.sentAtMs > this.#lastReplyAtMs) this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
       return this.#fail(new SeqError('TIMEOUT', `no answer within ${limitMs} ms`, { definite: false }));
     }
     for (const frame of this.#frames.values()) {
       if (frame.deadlineMs <= nowMs)
-        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the budget of the call', { definite: false }), limitMs);
+        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the timeout of the call', { definite: false, attempts: 1 }), limitMs);
       this.#armTimer(frame.deadlineMs);
     }
     this.#armTimer(this.#queue.deadlineMs);
@@ -335,22 +333,26 @@ class SendQueue {
   /** How many operations of the head have been dequeued. */
   #headOffset = 0;
   #opCount = 0;
+  /** How many entries at the end have no deadline yet. */
+  #untimedCount = 0;
+  #deadlineMs = Number.POSITIVE_INFINITY;
 
   get opCount(): number {
     return this.#opCount;
   }
 
-  /** The deadline of the oldest entry, or Infinity if there is none. */
+  /** No entry has an earlier deadline. Infinity if the queue is empty. */
   get deadlineMs(): number {
-    return this.#waiting[this.#head]?.deadlineMs ?? Number.POSITIVE_INFINITY;
+    return this.#deadlineMs;
   }
 
   push(ops: Ops): void {
     this.#waiting.push(ops);
     this.#opCount += ops.size;
+    this.#untimedCount += 1;
   }
 
-  /** Moves up to `opCountMax` operations into a frame, skipping those whose caller has stopped waiting. */
+  /** Moves up to `opCountMax` operations into a frame, skipping abandoned ones. Call advance() first. */
   take(opCountMax: number, frame: SentFrame): void {
     let left = opCountMax;
     while (left > 0) {
@@ -363,55 +365,49 @@ class SendQueue {
         left = end < to ? 0 : left - (end - this.#headOffset);
       }
       this.#opCount -= end - this.#headOffset;
-      this.#headOffset = end;
-      if (end === ops.size) this.#shift();
+      this.#headOffset = end < ops.size ? end : 0;
+      if (end === ops.size) this.#head += 1;
     }
+    if (this.#opCount === 0) this.#deadlineMs = Number.POSITIVE_INFINITY;
     this.#compact();
   }
 
-  /** Removes and fails the operations for which `errorFor` returns an error. */
-  drop(errorFor: (uidLow: number, uidHigh: number) => SeqError | undefined): void {
-    const entries = this.#removeAll();
-    for (const { ops, from } of entries) {
-      const kept: number[] = [];
-      for (let index = from; index < ops.size; index++) {
-        const error = errorFor(ops.uidLow(index), ops.uidHigh(index));
-        if (error === undefined) kept.push(index);
-        else ops.failed(index, error);
-      }
-      if (kept.length > 0) this.push(kept.length === ops.size ? ops : new OpsSubset(ops, kept));
-    }
-  }
-
-  /** Removes and fails the operations whose deadline has passed. */
-  expire(nowMs: number): void {
-    while (this.deadlineMs <= nowMs) {
-      const ops = this.#waiting[this.#head];
-      const from = this.#headOffset;
-      if (ops === undefined) return;
-      this.#opCount -= ops.size - from;
-      this.#shift();
-      this.#compact();
-      failFrom(ops, from, new SeqError('TIMEOUT', 'the call timed out in the send queue', { definite: true }));
-    }
-  }
-
-  fail(error: SeqError): void {
-    for (const { ops, from } of this.#removeAll()) failFrom(ops, from, error);
-  }
-
-  #removeAll(): { readonly ops: Ops; readonly from: number }[] {
-    const entries = this.#waiting.slice(this.#head).map((ops, at) => ({ ops, from: at === 0 ? this.#headOffset : 0 }));
-    this.#waiting = [];
+  /** Removes and fails each entry for which `errorFor` returns one error, or one for each operation from `from` on. */
+  drop(errorFor: (ops: Ops, from: number) => SeqError | readonly SeqError[] | undefined): void {
+    const waiting = this.#waiting.slice(this.#head);
+    const [headOffset, timedCount] = [this.#headOffset, waiting.length - this.#untimedCount];
+    const failures: (() => void)[] = [];
     this.#head = 0;
-    this.#headOffset = 0;
-    this.#opCount = 0;
-    return entries;
+    this.#deadlineMs = Number.POSITIVE_INFINITY;
+    this.#waiting = waiting.filter((ops, at) => {
+      const from = at === 0 ? headOffset : 0;
+      const error = errorFor(ops, from);
+      if (error === undefined) {
+        this.#deadlineMs = Math.min(this.#deadlineMs, ops.deadlineMs);
+        return true;
+      }
+      if (at === 0) this.#headOffset = 0;
+      if (at >= timedCount) this.#untimedCount -= 1;
+      this.#opCount -= ops.size - from;
+      failures.push(() => failFrom(ops, from, error));
+      return false;
+    });
+    for (const fail of failures) fail();
   }
 
-  #shift(): void {
-    this.#headOffset = 0;
-    this.#head += 1;
+  /**
+   * Starts the timeouts of the new entries, and fails the entries whose deadline has passed. One reading of the clock
+   * serves all calls of a turn. It is taken AFTER them, so that no call times out early.
+   */
+  advance(nowMs: number): void {
+    for (; this.#untimedCount > 0; this.#untimedCount--) {
+      const ops = this.#waiting[this.#waiting.length - this.#untimedCount] as Ops;
+      ops.deadlineMs = nowMs + ops.terms.timeoutMs;
+      if (ops.deadlineMs < this.#deadlineMs) this.#deadlineMs = ops.deadlineMs;
+    }
+    if (this.#deadlineMs > nowMs) return;
+    const error = new SeqError('TIMEOUT', 'the call timed out in the send queue', { definite: true });
+    this.drop((ops) => (ops.deadlineMs <= nowMs ? error : undefined));
   }
 
   /** Shortens the array once half of it has been dequeued. */
@@ -422,69 +418,6 @@ class SendQueue {
   }
 }
 
-function failFrom(ops: Ops, from: number, error: SeqError): void {
-  for (let index = from; index < ops.size; index++) ops.failed(index, error);
-}
-
-/** A view of selected operations of another `Ops`. */
-class OpsSubset implements Ops {
-  readonly #ops: Ops;
-  readonly #indexes: readonly number[];
-
-  constructor(ops: Ops, indexes: readonly number[]) {
-    this.#ops = ops;
-    this.#indexes = indexes;
-  }
-
-  get size(): number {
-    return this.#indexes.length;
-  }
-
-  get span(): Span | undefined {
-    return this.#ops.span;
-  }
-
-  get floor(): Uint64Parts | undefined {
-    return this.#ops.floor;
-  }
-
-  get deadlineMs(): number {
-    return this.#ops.deadlineMs;
-  }
-
-  get isDone(): boolean {
-    return this.#ops.isDone;
-  }
-
-  key(index: number): string | undefined {
-    return this.#ops.key?.(this.#at(index));
-  }
-
-  uidLow(index: number): number {
-    return this.#ops.uidLow(this.#at(index));
-  }
-
-  uidHigh(index: number): number {
-    return this.#ops.uidHigh(this.#at(index));
-  }
-
-  count(index: number): number {
-    return this.#ops.count(this.#at(index));
-  }
-
-  sent(from: number): void {
-    this.#ops.sent(this.#at(from));
-  }
-
-  answered(index: number, low: number, high: number, isExact: boolean): void {
-    this.#ops.answered(this.#at(index), low, high, isExact);
-  }
-
-  failed(index: number, error: SeqError): void {
-    this.#ops.failed(this.#at(index), error);
-  }
-
-  #at(index: number): number {
-    return this.#indexes[index] ?? 0;
-  }
+function failFrom(ops: Ops, from: number, errors: SeqError | readonly SeqError[]): void {
+  for (let index = from; index < ops.size; index++) ops.failed(index, errors instanceof SeqError ? errors : (errors[index] as SeqError));
 }

@@ -4,6 +4,7 @@ import { backoffMs, type Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import type { Channel, DuplexStream, StreamError } from '../../rpc/client/channel.js';
+import { afterReading, wasTooBusy } from '../../rpc/client/keepalive.js';
 import { versionToWire } from '../../rpc/codec/model.js';
 import {
   SeqServiceService as SeqService,
@@ -19,7 +20,7 @@ import { pushTo } from '../next-many.js';
 import { ATTEMPT_MAX_MS, CallScope } from '../retry.js';
 import type { SetConnection, SetConnections } from '../routing/set.js';
 import type { Target } from '../routing/table.js';
-import type { Stability } from './attempt.js';
+import { type Stability, stabilityOp } from './operations.js';
 
 /** The maximum subscriptions per client; further ones are rejected. One AllocSvr can take them all. */
 const SUBSCRIPTIONS_MAX = WATCHES_PER_STREAM_MAX;
@@ -291,7 +292,8 @@ class OwnerFeed {
     const { clock } = this.#options;
     const sinceMs = clock.nowMs();
     this.#cancelTimer?.();
-    this.#cancelTimer = clock.after(WATCH_SILENCE_MAX_MS, () => {
+    this.#cancelTimer = afterReading(clock, WATCH_SILENCE_MAX_MS, () => {
+      if (wasTooBusy({ sinceMs, dueMs: sinceMs + WATCH_SILENCE_MAX_MS, nowMs: clock.nowMs() })) return this.#expectResponse();
       this.#channel.unanswered(sinceMs, sinceMs + WATCH_SILENCE_MAX_MS);
       this.#onStreamError(new SeqError('TIMEOUT', `no heartbeat within ${WATCH_SILENCE_MAX_MS} ms`));
     });
@@ -345,9 +347,10 @@ class OwnerFeed {
   }
 
   async #pollOne(subscriber: Subscriber, scope: CallScope): Promise<void> {
-    const { attempts } = this.#options.connection;
+    const { attempts, cache } = this.#options.connection;
+    const op = stabilityOp(() => cache.table ?? {});
     try {
-      const stability = await attempts.stability(this.address, { target: subscriber.target }, scope);
+      const stability = await attempts.run(this.address, { target: subscriber.target }, op, scope);
       if (this.#ids.has(subscriber)) subscriber.onStability(stability);
     } catch (error) {
       if (!(error instanceof SeqError)) throw error;

@@ -1,3 +1,5 @@
+import type { Clock } from '../../base/clock.js';
+
 /** A connection is replaced when its calls get no reply for this long. This is less than one attempt's timeout. */
 export const SILENT_MS = 900;
 /**
@@ -18,6 +20,32 @@ const STALL_TIMEOUT_FACTOR = 5;
 /** The factor for connection timeouts when a timer due at `dueMs` fires at `nowMs`. */
 export function timeoutFactorAt(nowMs: number, dueMs: number): number {
   return nowMs - dueMs > STALL_MS ? STALL_TIMEOUT_FACTOR : 1;
+}
+
+/** Connecting with TLS and exchanging one message take about this many turns of the event loop. */
+export const EXCHANGE_TURNS = 8;
+/** How soon a timeout is checked again after wasTooBusy() has postponed it. */
+export const BUSY_RECHECK_MS = 100;
+
+/**
+ * Whether this process, and not its peer, may be why no reply has been read since `sinceMs`. The lateness of a timer
+ * that was due at `dueMs` shows how long a turn of the event loop takes.
+ */
+export function wasTooBusy({ sinceMs, dueMs, nowMs }: Readonly<Record<'sinceMs' | 'dueMs' | 'nowMs', number>>): boolean {
+  return (nowMs - dueMs) * EXCHANGE_TURNS > nowMs - sinceMs;
+}
+
+/**
+ * Calls `fire` after `delayMs` and after the sockets have been read once more. Node runs timers before it reads, so a
+ * plain timer in a busy process overtakes a reply that arrived in time. Returns a function that cancels the call.
+ */
+export function afterReading(clock: Clock, delayMs: number, fire: () => void): () => void {
+  let isCancelled = false;
+  const cancel = clock.after(delayMs, () => clock.defer(() => isCancelled || fire()));
+  return () => {
+    isCancelled = true;
+    cancel();
+  };
 }
 
 /**

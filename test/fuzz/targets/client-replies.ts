@@ -4,8 +4,8 @@ import { Canceller } from '../../../src/base/cancellation.js';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import { RoutingCache } from '../../../src/client/routing/table.js';
-import { Attempts } from '../../../src/client/transport/attempt.js';
-import type { AttemptScope } from '../../../src/client/transport/operations.js';
+import { type AttemptScope, Attempts } from '../../../src/client/transport/attempt.js';
+import { CURRENT, rangeOp } from '../../../src/client/transport/operations.js';
 import { parseUid, SEQ_MAX } from '../../../src/model/ids.js';
 import { isNewer } from '../../../src/model/version.js';
 import { exchangeMethod } from '../../../src/rpc/codec/exchange.js';
@@ -110,7 +110,7 @@ class Client {
     const call = CALLS[kind] ?? 'getRoute';
     switch (call) {
       case 'next': {
-        const { first, last } = await attempts.next(ADDRESS, { target: UID, count: COUNT }, SCOPE);
+        const { first, last } = await attempts.run(ADDRESS, { target: UID }, rangeOp(COUNT), SCOPE);
         mustHold(last - first === BigInt(COUNT - 1), 'as many numbers as were asked for');
         return this.#handedOut(first, last);
       }
@@ -120,7 +120,7 @@ class Client {
         return;
       }
       case 'current': {
-        const { seq, exact } = await attempts.current(ADDRESS, { target: UID }, SCOPE);
+        const { seq, exact } = await attempts.run(ADDRESS, { target: UID }, CURRENT, SCOPE);
         mustHold(seq >= this.#last && seq <= SEQ_MAX, 'a counter is never below a number that was seen');
         if (exact) this.#last = seq;
         return;

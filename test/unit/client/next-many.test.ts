@@ -2,7 +2,6 @@ import { expect } from 'chai';
 import { SeqError } from '../../../src/base/errors.js';
 import { BatchCall } from '../../../src/client/retry-policy.js';
 import { parseUid, type Seq } from '../../../src/model/ids.js';
-import { UIDS_PER_REQUEST_MAX } from '../../../src/rpc/limits.js';
 
 const byParity = (uid: bigint | string): string => (BigInt(uid) % 2n === 0n ? 'even:1' : 'odd:1');
 
@@ -18,12 +17,6 @@ describe('BatchCall', () => {
     batch.record(chunks[0]!, seqs(10, 11), false);
     expect(batch.nextError()).to.equal(undefined);
     expect(batch.results()).to.deep.equal([10n, 20n, 11n, 21n]);
-  });
-
-  it('cuts what one owner gets into requests of at most 10,000 uids', () => {
-    const batch = manyOf(Array.from({ length: UIDS_PER_REQUEST_MAX * 2 + 1 }, (_, index) => index));
-    const sizes = batch.plan(() => 'one:1').map(({ indexes }) => indexes.length);
-    expect(sizes).to.deep.equal([10_000, 10_000, 1]);
   });
 
   it('asks again only for what failed and may succeed later', () => {

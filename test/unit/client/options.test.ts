@@ -60,7 +60,6 @@ describe('client/options', () => {
   }
 
   it('takes the client budget for a call that names none', () => {
-    expect(parseCallOptions(undefined, DEFAULTS).timeoutMs).to.equal(700);
     expect(parseCallOptions({}, DEFAULTS).timeoutMs).to.equal(700);
     expect(parseCallOptions({ timeoutMs: 30 }, DEFAULTS).timeoutMs).to.equal(30);
   });

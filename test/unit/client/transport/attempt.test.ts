@@ -2,8 +2,8 @@ import { expect } from 'chai';
 import { Canceller } from '../../../../src/base/cancellation.js';
 import { SeqError, type SeqErrorOptions } from '../../../../src/base/errors.js';
 import { RoutingCache } from '../../../../src/client/routing/table.js';
-import { Attempts } from '../../../../src/client/transport/attempt.js';
-import type { AttemptScope } from '../../../../src/client/transport/operations.js';
+import { type AttemptScope, Attempts } from '../../../../src/client/transport/attempt.js';
+import { CURRENT, rangeOp } from '../../../../src/client/transport/operations.js';
 import { parseUid } from '../../../../src/model/ids.js';
 import { tableToWire } from '../../../../src/rpc/codec/model.js';
 import type { OpsFrame, OpsReply } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
@@ -20,10 +20,10 @@ const UID = parseUid(5);
 describe('client/attempt', () => {
   it('sends the version of its table, and none while it has none', async () => {
     const fixture = new Fixture({ seqs: [1n] });
-    await fixture.attempts.next('a:1', { target: UID, count: 1 }, SCOPE);
+    await fixture.attempts.run('a:1', { target: UID }, rangeOp(1), SCOPE);
     fixture.cache.apply(tableOf(3, ['a:1']));
     // Another uid: the same number twice for one would not be believed.
-    await fixture.attempts.next('a:1', { target: parseUid(6), count: 1 }, SCOPE);
+    await fixture.attempts.run('a:1', { target: parseUid(6) }, rangeOp(1), SCOPE);
     expect(fixture.requests.map((request) => request.routingVersion)).to.deep.equal([undefined, { generation: 7n, value: 3n }]);
   });
 
@@ -36,7 +36,7 @@ describe('client/attempt', () => {
   ]) {
     it(`refuses ${title} as PROTOCOL, and says that numbers may be lost`, async () => {
       const fixture = new Fixture(reply);
-      const error = await outcome(fixture.attempts.next('a:1', { target: UID, count: 5 }, SCOPE));
+      const error = await outcome(fixture.attempts.run('a:1', { target: UID }, rangeOp(5), SCOPE));
       expect(error).to.include({ code: 'PROTOCOL', maybeAllocated: true, endpoint: 'a:1', attempts: 1 });
       await fixture.idle();
     });
@@ -59,13 +59,13 @@ describe('client/attempt', () => {
 
   it('drops a redirect that nobody can dial', async () => {
     for (const address of ['nonsense', 'b:0', 'b:99999', '']) {
-      const error = await outcome(failing('NOT_OWNER', { redirect: { id: 'b', address } }).next('a:1', { target: UID, count: 1 }, SCOPE));
+      const error = await outcome(failing('NOT_OWNER', { redirect: { id: 'b', address } }).run('a:1', { target: UID }, rangeOp(1), SCOPE));
       expect(error).to.include({ code: 'NOT_OWNER', redirect: undefined });
     }
   });
 
   it('takes a node that is closing for UNAVAILABLE, for another one may serve', async () => {
-    const error = await outcome(failing('CLOSED', { definite: true }).next('a:1', { target: UID, count: 1 }, SCOPE));
+    const error = await outcome(failing('CLOSED', { definite: true }).run('a:1', { target: UID }, rangeOp(1), SCOPE));
     expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
   });
 
@@ -78,7 +78,7 @@ describe('client/attempt', () => {
       { code: 'ABORTED', definite: false, outcomes: [] },
     ] as const) {
       const fixture = new Fixture(new SeqError(code, 'so it was', { definite }));
-      await outcome(fixture.attempts.current('a:1', { target: UID }, SCOPE));
+      await outcome(fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE));
       expect(fixture.outcomes).to.deep.equal(outcomes);
       await fixture.idle();
     }
@@ -86,8 +86,8 @@ describe('client/attempt', () => {
 
   it('keeps the table that a reply brings, and tells of it once', async () => {
     const fixture = new Fixture({ seqs: [1n], routing: tableToWire(tableOf(2, ['b:1'])) });
-    await fixture.attempts.current('a:1', { target: UID }, SCOPE);
-    await fixture.attempts.current('a:1', { target: UID }, SCOPE);
+    await fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE);
+    await fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE);
     expect(fixture.tables).to.deep.equal(['0.0 -> 7.2']);
     expect(fixture.cache.pick(UID)).to.equal('b:1');
   });
@@ -102,7 +102,7 @@ describe('client/attempt', () => {
     it(`drops a table with ${title}: an error of GetRoute, none of a call`, async () => {
       const fixture = new Fixture({ seqs: [1n], routing: table });
       expect((await outcome(fixture.attempts.getRoute('a:1', OPTIONS)))?.code).to.equal('PROTOCOL');
-      expect((await fixture.attempts.current('a:1', { target: UID }, SCOPE)).seq).to.equal(1n);
+      expect((await fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE)).seq).to.equal(1n);
       expect(fixture.cache.table).to.equal(undefined);
       expect(fixture.outcomes).to.include('PROTOCOL');
       await fixture.idle();
@@ -121,13 +121,13 @@ describe('client/attempt', () => {
 describe('client/attempt, watermarks', () => {
   const OTHER = parseUid(6);
   let fixture: Fixture;
-  const next = () => fixture.attempts.next('a:1', { target: UID, count: 1 }, SCOPE);
-  const current = () => fixture.attempts.current('a:1', { target: UID }, SCOPE);
+  const next = () => fixture.attempts.run('a:1', { target: UID }, rangeOp(1), SCOPE);
+  const current = () => fixture.attempts.run('a:1', { target: UID }, CURRENT, SCOPE);
 
   beforeEach(async () => {
     fixture = new Fixture({ seqs: [7n], epoch: 4n });
     fixture.cache.apply(tableOf(1, ['a:1']));
-    await fixture.attempts.next('a:1', { target: UID, count: 3 }, SCOPE);
+    await fixture.attempts.run('a:1', { target: UID }, rangeOp(3), SCOPE);
   });
 
   it('goes with every call as its floor: the highest number of that very uid', async () => {
@@ -141,7 +141,7 @@ describe('client/attempt, watermarks', () => {
     };
     await fixture.attempts.nextMany('a:1', [UID, OTHER], SCOPE);
     fixture.reply = { seqs: [2n], epoch: 4n };
-    await fixture.attempts.next('a:1', { target: OTHER, count: 1 }, SCOPE);
+    await fixture.attempts.run('a:1', { target: OTHER }, rangeOp(1), SCOPE);
     fixture.reply = { seqs: [3n, 14n], epoch: 4n };
     await fixture.attempts.nextMany('a:1', [parseUid(43n), UID], SCOPE);
     expect(fixture.requests.map(({ floors, floorPlaces }) => ({ floors, floorPlaces }))).to.deep.equal([
@@ -155,7 +155,7 @@ describe('client/attempt, watermarks', () => {
   });
 
   it('gives way to a higher floor that the call brings, for that call alone', async () => {
-    const withFloor = (floor: bigint) => fixture.attempts.next('a:1', { target: UID, count: 1, floor }, SCOPE);
+    const withFloor = (floor: bigint) => fixture.attempts.run('a:1', { target: UID, floor }, rangeOp(1), SCOPE);
     fixture.reply = { seqs: [2n ** 33n + 2n], epoch: 4n };
     expect(await withFloor(2n ** 33n + 1n)).to.deep.equal({ first: 2n ** 33n + 2n, last: 2n ** 33n + 2n });
     fixture.reply = { seqs: [2n ** 33n + 3n], epoch: 4n };
@@ -163,7 +163,7 @@ describe('client/attempt, watermarks', () => {
     fixture.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
     expect(await outcome(withFloor(2n ** 33n + 4n)), 'at the floor').to.include({ code: 'UNAVAILABLE', definite: false });
     fixture.reply = { seqs: [7n], epoch: 4n };
-    await fixture.attempts.current('a:1', { target: OTHER, floor: 7n }, SCOPE);
+    await fixture.attempts.run('a:1', { target: OTHER, floor: 7n }, CURRENT, SCOPE);
     expect(fixture.requests.map(({ floors }) => floors)).to.deep.equal([[], [2n ** 33n + 1n], [2n ** 33n + 2n], [2n ** 33n + 4n], [7n]]);
     fixture.reply = { seqs: [2n ** 33n + 4n], epoch: 4n };
     expect((await next()).first, 'a floor that a caller named is not what was seen').to.equal(2n ** 33n + 4n);
@@ -246,7 +246,7 @@ class Fixture {
   /** One more attempt is answered, and nothing is left of those before it. */
   async idle(): Promise<void> {
     this.reply = { seqs: [2n ** 50n], epoch: 10n };
-    await expectIdle(() => this.attempts.next('a:1', { target: UID, count: 1 }, SCOPE), this.attempts, this.clock);
+    await expectIdle(() => this.attempts.run('a:1', { target: UID }, rangeOp(1), SCOPE), this.attempts, this.clock);
   }
 
   /** A refusal is an answer of the server; any other error is that of the stream. */

@@ -43,12 +43,13 @@ async function historyOf(overrides: Partial<AnswerValidator>): Promise<string[]>
     const uids = Array.from({ length: 1 + random.below(20) }, () => 50 * random.below(6));
     stream.send({
       size: uids.length,
+      terms: { timeoutMs: Infinity, floor: undefined },
       deadlineMs: Infinity,
+      isSent: false,
       isDone: false,
-      uidLow: (index) => uids[index]!,
-      uidHigh: () => 0,
+      idLow: (index) => uids[index]!,
+      idHigh: () => 0,
       count: () => 1,
-      sent: ignore,
       answered: (index, low, high, isExact) => history.push(`${index} answered ${toBigInt(low, high)} ${isExact}`),
       failed: (index, error) => history.push(`${index} ${error.code} ${error.message}`),
     });

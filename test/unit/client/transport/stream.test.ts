@@ -205,7 +205,7 @@ describe('OperationStream', () => {
   });
 
   it('takes the answers that come after the time of one operation was over, and keeps the stream', async () => {
-    const late = new TestOps(1, 0, fixture.clock.nowMs() + 100);
+    const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     const [other] = fixture.send(1);
     await fixture.turn();
@@ -216,7 +216,7 @@ describe('OperationStream', () => {
   });
 
   it('takes an answer that nobody waits for any more, and the callers behind it keep their stream', async () => {
-    const late = new TestOps(1, 0, fixture.clock.nowMs() + 100);
+    const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     await fixture.turn();
     await fixture.clock.elapse(101);
@@ -235,14 +235,14 @@ describe('OperationStream', () => {
   });
 
   it('ends an operation when its own time is over, on the way or in line, and the others go on', async () => {
-    const late = new TestOps(1, 0, fixture.clock.nowMs() + 100);
+    const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     const [other] = fixture.send(1);
     await fixture.turn();
     fixture.stream.isFull = true;
     fixture.send(1);
     await fixture.turn();
-    const inLine = new TestOps(1, 0, fixture.clock.nowMs() + 100);
+    const inLine = new TestOps(1, 0, 100);
     fixture.sender.send(inLine);
     await fixture.clock.elapse(101);
     expect([late.results, other?.results, inLine.results]).to.deep.equal([['TIMEOUT indefinite'], [], ['TIMEOUT definite']]);
@@ -279,7 +279,7 @@ describe('OperationStream', () => {
   });
 
   it('counts what is left in line after a large call whose time was over when a part of it was sent', async () => {
-    fixture.sender.send(new TestOps(2 * OPS_PER_FRAME_MAX + 1, 0, fixture.clock.nowMs() + 100));
+    fixture.sender.send(new TestOps(2 * OPS_PER_FRAME_MAX + 1, 0, 100));
     await fixture.turn();
     await fixture.clock.elapse(100);
     expect(fixture.sender.isWaiting).to.equal(false);
@@ -305,7 +305,7 @@ describe('OperationStream', () => {
   it('fails what waits in line for an owner that has changed, and nothing else', async () => {
     await fixture.fill();
     const [stays, moves] = fixture.send(2);
-    fixture.sender.failQueued((uidLow) => (uidLow === 1 ? new SeqError('NOT_OWNER', 'moved') : undefined));
+    fixture.sender.failQueued((idLow) => (idLow === 1 ? new SeqError('NOT_OWNER', 'moved') : undefined));
     expect([stays?.results, moves?.results]).to.deep.equal([[], ['NOT_OWNER definite']]);
     await fixture.idle();
   });
@@ -424,32 +424,30 @@ const HANDLER: ReplyHandler = {
 
 class TestOps implements Ops {
   readonly size: number;
-  readonly deadlineMs: number;
+  readonly terms: Ops['terms'];
+  deadlineMs = Number.POSITIVE_INFINITY;
+  isSent = false;
   readonly #uid: number;
   /** Numbers, or codes. */
   readonly results: string[] = [];
   isDone = false;
 
-  constructor(size: number, uid: number, deadlineMs = Number.POSITIVE_INFINITY) {
+  constructor(size: number, uid: number, timeoutMs = Number.POSITIVE_INFINITY) {
     this.size = size;
     this.#uid = uid;
-    this.deadlineMs = deadlineMs;
+    this.terms = { timeoutMs, floor: undefined };
   }
 
-  uidLow(index: number): number {
+  idLow(index: number): number {
     return this.#uid + index;
   }
 
-  uidHigh(): number {
+  idHigh(): number {
     return 0;
   }
 
   count(): number {
     return 1;
-  }
-
-  sent(): void {
-    // What it comes to says it.
   }
 
   answered(index: number, low: number): void {

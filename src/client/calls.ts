@@ -1,0 +1,286 @@
+import { SeqError } from '../base/errors.js';
+import { parseUid } from '../model/ids.js';
+import { asOneSentence, busyError, closedError } from './errors.js';
+import type { CallMethod, ClientStats } from './metrics.js';
+import { callMany, pushTo } from './next-many.js';
+import {
+  type CallOptions,
+  CALLS_IN_FLIGHT_MAX,
+  type CallTerms,
+  type ClientConfig,
+  type LooseTarget,
+  parseCallOptions,
+  parseUidCallOptions,
+  type UidCallOptions,
+} from './options.js';
+import { callOwner, CallScope } from './retry.js';
+import type { SetConnection, SetConnections } from './routing/set.js';
+import type { Target } from './routing/table.js';
+import { CallTrace } from './tracing.js';
+import { type FrameOp, repeatOf } from './transport/operations.js';
+import { Batch, type Items, type RequestListener, SingleRequest } from './transport/request.js';
+
+/** A call that runs in a CallScope. */
+interface Call {
+  readonly method: CallMethod;
+  readonly terms: CallTerms;
+  /** Absent for `nextMany`. */
+  readonly target?: Target;
+  /** When the first attempt began. Absent if none has been made. */
+  readonly startedMs?: number;
+}
+
+/**
+ * Runs the calls of one client. If the owner is known, a call is just its request, whatever its options. It gets a
+ * CallScope only when it must wait for a routing table, retry, or be traced.
+ *
+ * Counters must be validated by the caller. The methods never throw; they reject.
+ */
+export class Calls {
+  readonly #config: ClientConfig;
+  readonly #sets: SetConnections;
+  readonly #stats: ClientStats;
+  /** The terms of a call without options. */
+  readonly #defaults: CallTerms;
+  readonly #homeListener: RequestListener;
+  /** `undefined` if tracing is disabled. */
+  readonly #trace = CallTrace.find();
+  readonly #scopes = new Set<CallScope>();
+  /** Calls in flight that have no scope. */
+  #unscopedCount = 0;
+  #isClosed = false;
+
+  constructor(config: ClientConfig, sets: SetConnections, stats: ClientStats) {
+    this.#config = config;
+    this.#sets = sets;
+    this.#stats = stats;
+    this.#defaults = parseCallOptions({}, config);
+    this.#homeListener = this.#listenerOf(sets.home);
+  }
+
+  get inFlightCount(): number {
+    return this.#scopes.size + this.#unscopedCount;
+  }
+
+  /** Runs one operation on one counter. */
+  one<Value>(target: LooseTarget, op: FrameOp<Value>, options: UidCallOptions | undefined): Promise<Value> {
+    let terms = this.#defaults;
+    try {
+      if (options !== undefined) terms = parseUidCallOptions(options, terms);
+    } catch (error) {
+      return Promise.reject(this.#failed(op.method, error, 0));
+    }
+    // Trying the home set first spares most uids the conversion to a bigint.
+    const sent = typeof target === 'string' ? undefined : this.#trySend(this.#sets.home, target, op, terms);
+    return sent ?? this.#trySend(this.#sets.find(exact(target)), target, op, terms) ?? this.#retryOne(exact(target), op, { terms });
+  }
+
+  /** Allocates one number for each counter. The counters are all uids or all keys. */
+  many(targets: readonly LooseTarget[], options: CallOptions | undefined): Promise<Items> {
+    return new Promise((resolve) => {
+      const [first] = targets;
+      if (first === undefined) return resolve([]);
+      const terms = this.#parse('nextMany', options);
+      const connection = this.#sets.find(exact(first));
+      if (connection !== undefined && this.#trySendMany(connection, targets, terms, resolve)) return;
+      resolve(this.#call({ method: 'nextMany', terms }, (scope) => this.#callSets(targets.map(exact), scope, terms)));
+    });
+  }
+
+  /** Advances a counter. Frames do not carry this operation, so each attempt is a unary call. */
+  async advance(target: Target, to: bigint, options: CallOptions | undefined): Promise<bigint> {
+    const terms = this.#parse('advance', options);
+    return this.#callOwner({ method: 'advance', target, terms }, ({ attempts }, address, scope) => attempts.advance(address, { target, to }, scope));
+  }
+
+  /** Runs work that is not counted as a call, within the client's timeout. */
+  async uncounted(run: (scope: CallScope) => Promise<void>): Promise<void> {
+    try {
+      await this.#inScope({ terms: this.#defaults }, run);
+    } catch (error) {
+      throw this.#forCaller(error);
+    }
+  }
+
+  /** Stops the calls that have a scope. The others fail when their streams are closed. */
+  close(): void {
+    this.#isClosed = true;
+    for (const scope of this.#scopes) scope.stop(closedError());
+  }
+
+  /** Sends the first attempt of a call. Returns `undefined` if the call needs a scope. */
+  #trySend<Value>(connection: SetConnection | undefined, target: LooseTarget, op: FrameOp<Value>, terms: CallTerms): Promise<Value> | undefined {
+    if (connection === undefined) return undefined;
+    const request = new SingleRequest(connection.cache, target, op, terms);
+    const stream = connection.attempts.ownerStream(request);
+    if (stream === undefined || !this.#tryBegin(connection, terms)) return undefined;
+    return request.sendOn(stream, connection === this.#sets.home ? this.#homeListener : this.#listenerOf(connection));
+  }
+
+  /** Sends the first attempt of a batch. Returns false if the call needs a scope. */
+  #trySendMany(
+    connection: SetConnection,
+    targets: readonly LooseTarget[],
+    terms: CallTerms,
+    resolve: (items: Items | Promise<Items>) => void,
+  ): boolean {
+    const startedMs = this.#config.clock.nowMs();
+    const batch = new Batch(connection.cache, targets, (items, hasErrors) => {
+      this.#end(connection);
+      if (hasErrors)
+        return resolve(this.#call({ method: 'nextMany', terms, startedMs }, (scope) => callSet(connection, targets.map(exact), scope, terms, items)));
+      this.#stats.answered('nextMany', startedMs);
+      resolve(items);
+    });
+    if (!batch.hasOwners || !this.#tryBegin(connection, terms)) return false;
+    connection.attempts.sendToOwners(batch, terms);
+    return true;
+  }
+
+  #listenerOf(connection: SetConnection): RequestListener {
+    return {
+      answered: ({ op, terms, deadlineMs }) => {
+        this.#end(connection);
+        this.#stats.answered(op.method, deadlineMs - terms.timeoutMs);
+      },
+      failed: ({ target, op, terms, deadlineMs }, error) => {
+        this.#end(connection);
+        const startedMs = Math.min(deadlineMs - terms.timeoutMs, this.#config.clock.nowMs());
+        return this.#retryOne(exact(target), op, { terms, startedMs }, error);
+      },
+    };
+  }
+
+  /** Counts a call without a scope as in flight. Returns false if it must be traced or rejected instead. */
+  #tryBegin(connection: SetConnection, { signal }: CallTerms): boolean {
+    if (this.#isClosed || signal?.aborted || this.#trace?.isActive) return false;
+    if (this.inFlightCount >= CALLS_IN_FLIGHT_MAX || !connection.calls.tryAcquire()) return false;
+    this.#unscopedCount += 1;
+    return true;
+  }
+
+  #end(connection: SetConnection): void {
+    this.#unscopedCount -= 1;
+    connection.calls.release();
+  }
+
+  /** `failed` is the error of the first attempt, if one was made. */
+  #retryOne<Value>(target: Target, op: FrameOp<Value>, call: Pick<Call, 'terms' | 'startedMs'>, failed?: SeqError): Promise<Value> {
+    const { floor, strict } = call.terms;
+    let attemptCount = failed === undefined ? 0 : 1;
+    return this.#callOwner(
+      { ...call, method: op.method, target },
+      ({ attempts }, address, scope) => attempts.run(address, { target, floor, strict }, attemptCount++ === 0 ? op : repeatOf(op), scope),
+      failed,
+    );
+  }
+
+  /** Routes a call for one counter to its set, and within the set to its owner. */
+  #callOwner<Value>(
+    call: Call & { readonly target: Target },
+    send: (connection: SetConnection, address: string, scope: CallScope) => Promise<Value>,
+    failed?: SeqError,
+  ): Promise<Value> {
+    const { target } = call;
+    return this.#call(call, async (scope) => {
+      const connection = this.#sets.find(target) ?? (await this.#sets.connectionFor(target, scope));
+      return connection.withinLimit(() => callOwner(connection.deps, scope, target, (address) => send(connection, address, scope), failed));
+    });
+  }
+
+  /** Calls each set independently, so that an unavailable set affects only its own counters. */
+  async #callSets(targets: readonly Target[], scope: CallScope, terms: CallTerms): Promise<Items> {
+    const results: Items = [];
+    const indexesBySet = new Map<SetConnection, number[]>();
+    let connection: SetConnection | SeqError | undefined;
+    for (const [index, target] of targets.entries()) {
+      // One set has all keys.
+      if (connection === undefined || typeof target !== 'string')
+        connection = this.#sets.find(target) ?? (await this.#connectionOrError(target, scope));
+      if (connection instanceof SeqError) results[index] = connection;
+      else pushTo(indexesBySet, connection, index);
+    }
+    await Promise.all(
+      [...indexesBySet].map(async ([connection, indexes]) => {
+        const setTargets = indexes.map((index) => targets[index] as Target);
+        const items = await callSet(connection, setTargets, scope, terms);
+        for (const [at, index] of indexes.entries()) results[index] = items[at] as Items[number];
+      }),
+    );
+    return results;
+  }
+
+  /** Returns an error that affects only this counter, and throws one that ends the whole call. */
+  async #connectionOrError(target: Target, scope: CallScope): Promise<SetConnection | SeqError> {
+    try {
+      return await this.#sets.connectionFor(target, scope);
+    } catch (error) {
+      if (!(error instanceof SeqError) || error.code === 'ABORTED' || error.code === 'CLOSED') throw error;
+      if (typeof target === 'string' && error.code === 'INVALID_ARGUMENT') throw error;
+      return error;
+    }
+  }
+
+  /** Runs a call in a scope, with metrics and tracing. */
+  async #call<Value>(call: Call, run: (scope: CallScope) => Promise<Value>): Promise<Value> {
+    const { clock } = this.#config;
+    const { method, target, startedMs = clock.nowMs() } = call;
+    try {
+      const work = (): Promise<Value> => this.#inScope(call, run);
+      const value = await (this.#trace === undefined ? work() : this.#trace.during(method, target, work));
+      this.#stats.of(method).answered(clock.nowMs() - startedMs);
+      return value;
+    } catch (error) {
+      throw this.#failed(method, error, clock.nowMs() - startedMs);
+    }
+  }
+
+  async #inScope<Value>({ terms, startedMs }: Pick<Call, 'terms' | 'startedMs'>, run: (scope: CallScope) => Promise<Value>): Promise<Value> {
+    const { clock } = this.#config;
+    // A call that has made an attempt was admitted then, and its error must say whether that attempt was sent.
+    if (startedMs === undefined && this.#isClosed) throw closedError();
+    if (startedMs === undefined && this.inFlightCount >= CALLS_IN_FLIGHT_MAX)
+      throw busyError(`${CALLS_IN_FLIGHT_MAX} calls of this client are in flight already`);
+    const spentMs = startedMs === undefined ? 0 : clock.nowMs() - startedMs;
+    const scope = new CallScope({ clock, timeoutMs: terms.timeoutMs, signal: terms.signal, spentMs });
+    if (this.#isClosed) scope.stop(closedError());
+    this.#scopes.add(scope);
+    try {
+      return await run(scope);
+    } finally {
+      this.#scopes.delete(scope);
+      scope.end();
+    }
+  }
+
+  #parse(method: CallMethod, options: CallOptions | undefined): CallTerms {
+    try {
+      return options === undefined ? this.#defaults : parseCallOptions(options, this.#defaults);
+    } catch (error) {
+      throw this.#failed(method, error, 0);
+    }
+  }
+
+  /** Counts a failed call and returns the error for its caller. */
+  #failed(method: CallMethod, error: unknown, tookMs: number): unknown {
+    if (error instanceof SeqError) this.#stats.of(method).failed(error.code, tookMs);
+    return this.#forCaller(error);
+  }
+
+  #forCaller(error: unknown): unknown {
+    const isUnreachable = SeqError.is(error) && (error.code === 'TIMEOUT' || error.code === 'UNAVAILABLE');
+    return isUnreachable && this.#sets.home.cache.table === undefined ? asOneSentence(error) : error;
+  }
+}
+
+/** Allocates one number for each of many counters of one set. `firstRound` holds the results of an earlier attempt. */
+function callSet(connection: SetConnection, targets: readonly Target[], scope: CallScope, { strict }: CallTerms, firstRound?: Items): Promise<Items> {
+  const { deps, attempts } = connection;
+  return connection.withinLimit(() =>
+    callMany(deps, scope, targets, (address, chunk) => attempts.nextMany(address, chunk, scope, strict), firstRound),
+  );
+}
+
+function exact(target: LooseTarget): Target {
+  return typeof target === 'number' ? parseUid(target) : target;
+}
