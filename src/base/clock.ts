@@ -1,6 +1,8 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { uptime } from 'node:os';
 import { performance } from 'node:perf_hooks';
+import { clearImmediate, clearTimeout, setImmediate, setTimeout } from 'node:timers';
+import { scheduler } from 'node:timers/promises';
 import type { CancelSignal } from './cancellation.js';
 import { hasCode } from './errors.js';
 import { withoutContext } from './tracing.js';
@@ -35,6 +37,13 @@ export interface Clock {
 /** The longest delay that a Node timer supports (24.8 days). A longer one fires after 1 ms. */
 export const TIMER_MAX_MS = 2 ** 31 - 1;
 
+/**
+ * Node's own timers. An application's tests may replace the global ones with fakes, while the servers still run in real
+ * time. If the fakes were installed before this module, Node's scheduler stands in; its timers cost more to cancel.
+ */
+const startTimer = ifGenuine(setTimeout, clearTimeout) ?? startSchedulerTimer;
+const startImmediate = ifGenuine(setImmediate, clearImmediate) ?? ((fire: () => void) => void scheduler.yield().then(fire));
+
 export const systemClock: Clock = {
   nowMs: () => performance.now(),
   now() {
@@ -45,16 +54,49 @@ export const systemClock: Clock = {
   wallMs: () => Date.now(),
   after(delayMs, fire) {
     if (delayMs > TIMER_MAX_MS) return afterLong(systemClock, delayMs, fire);
-    const timer = setTimeout(withoutContext(fire), delayMs);
-    return () => clearTimeout(timer);
+    return startTimer(withoutContext(fire), delayMs);
   },
   defer(fire) {
-    setImmediate(withoutContext(fire));
+    startImmediate(withoutContext(fire));
   },
 };
 
 /** Defers on the real event loop. Use it for work driven by real sockets, which continues under a fake clock. */
-export const nextTurn: Clock['defer'] = (fire) => void setImmediate(fire);
+export const nextTurn: Clock['defer'] = (fire) => void startImmediate(fire);
+
+/** Does what queueMicrotask() does, which fake timers replace too. An exception becomes an unhandled rejection. */
+export function inMicrotask(fire: () => void): void {
+  void Promise.resolve().then(fire);
+}
+
+/** Returns a function that starts a timer and returns its cancellation, or `undefined` if `set` starts no real timer. */
+function ifGenuine<Timer>(
+  set: (fire: () => void, delayMs?: number) => Timer,
+  clear: (timer: Timer) => void,
+): ((fire: () => void, delayMs?: number) => () => void) | undefined {
+  const start = (fire: () => void, delayMs?: number): (() => void) => {
+    const timer = delayMs === undefined ? set(fire) : set(fire, delayMs);
+    return () => clear(timer);
+  };
+  const countBefore = process.getActiveResourcesInfo().length;
+  const cancel = start(() => undefined);
+  const isGenuine = process.getActiveResourcesInfo().length > countBefore;
+  cancel();
+  return isGenuine ? start : undefined;
+}
+
+function startSchedulerTimer(fire: () => void, delayMs: number): () => void {
+  const controller = new AbortController();
+  const { signal } = controller;
+  // Fake timers replace the method on the object, and leave that of its class.
+  const original = Object.getPrototypeOf(scheduler) as typeof scheduler;
+  // The wait rejects only when it is cancelled.
+  original.wait.call(scheduler, delayMs, { signal }).then(
+    () => signal.aborted || fire(),
+    () => undefined,
+  );
+  return () => controller.abort();
+}
 
 /** Implements a delay above TIMER_MAX_MS as a chain of shorter timers. */
 export function afterLong(clock: Pick<Clock, 'nowMs' | 'after'>, delayMs: number, fire: () => void): () => void {
@@ -223,12 +265,12 @@ function openUptime(): number | null {
   return null;
 }
 
-/** Returns `null` if /proc is not accessible, as in a bare chroot. */
+/** Returns `null` if /proc is not accessible, as in a bare chroot or under Node's permission model. */
 function openFile(): number | null {
   try {
     return openSync(UPTIME_PATH, 'r');
   } catch (error) {
-    if (hasCode(error, 'ENOENT', 'EACCES')) return null;
+    if (hasCode(error, 'ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED')) return null;
     throw error;
   }
 }

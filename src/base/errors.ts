@@ -123,9 +123,13 @@ export class SeqError extends Error {
     return !this.definite;
   }
 
-  /** Checks that `error` is a SeqError, and that it has `code` if one is given: `SeqError.is(e, 'TIMEOUT')`. */
+  /**
+   * Checks that `error` is a SeqError, and that it has `code` if one is given: `SeqError.is(e, 'TIMEOUT')`. Unlike
+   * `instanceof`, it also recognises the errors of other copies of this package, which bundlers make.
+   */
   static is(error: unknown, code?: ErrorCode): error is SeqError {
-    return error instanceof SeqError && (code === undefined || error.code === code);
+    if (typeof error !== 'object' || error === null || !('maybeAllocated' in error && 'name' in error)) return false;
+    return (error instanceof SeqError || error.name === 'SeqError') && (code === undefined || hasCode(error, code));
   }
 
   /** Returns a copy of this error with the given fields replaced. */
@@ -157,7 +161,8 @@ export function messageOf(error: unknown): string {
 
 /** True for a system or Node error with one of these codes ('ENOENT', 'EEXIST', ...). */
 export function hasCode(error: unknown, ...codes: readonly string[]): boolean {
-  return error instanceof Error && 'code' in error && codes.some((code) => code === error.code);
+  // Under Jest, the errors of Node are not instances of the test's Error.
+  return typeof error === 'object' && error !== null && 'code' in error && codes.some((code) => code === error.code);
 }
 
 const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };

@@ -4,24 +4,45 @@ import { type Mutant, mutant } from './mutant.js';
 export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('budget-begins-anew-after-the-fast-way', {
     rule: 'a call ends with its budget, whichever way its attempts went',
-    file: 'client/client.ts',
-    from: 'const work = () => this.#scoped(options, run, spentMs);',
-    to: 'const work = () => this.#scoped(options, run);',
+    file: 'client/calls.ts',
+    from: 'signal: terms.signal, spentMs }',
+    to: 'signal: terms.signal }',
     test: ['client/metrics.test.ts', 'takes no longer than its budget in all'],
   }),
   mutant('client-place-in-its-set-kept', {
     rule: 'a call gives its place back, whichever way it ends',
-    file: 'client/client.ts',
-    from: 'this.#fastCount -= 1; home.calls.release();',
-    to: 'this.#fastCount -= 1;',
+    file: 'client/calls.ts',
+    from: 'connection.calls.release();',
+    to: '',
     test: ['client/client.test.ts', 'retries what failed, and shows a lost reply as a gap'],
   }),
   mutant('client-scope-kept-after-an-error', {
     rule: 'a call that failed does not count as one in flight',
-    file: 'client/client.ts',
-    from: 'return await run(scope, strict); } finally { this.#scopes.delete(scope); scope.end(); }',
-    to: 'const value = await run(scope, strict); this.#scopes.delete(scope); return value; } finally { scope.end(); }',
+    file: 'client/calls.ts',
+    from: 'return await run(scope); } finally { this.#scopes.delete(scope); scope.end(); }',
+    to: 'const value = await run(scope); this.#scopes.delete(scope); return value; } finally { scope.end(); }',
     test: ['client/client.test.ts', 'does not retry what can never succeed'],
+  }),
+  mutant('client-short-timeout-waits-behind-a-long-one', {
+    rule: 'each queued call has its own deadline',
+    file: 'client/transport/stream.ts',
+    from: 'if (ops.deadlineMs < this.#deadlineMs)',
+    to: 'if (this.#deadlineMs === Infinity)',
+    test: ['client/calls.test.ts', 'times out in the queue behind a call with a longer timeout'],
+  }),
+  mutant('client-stopped-batch-said-to-be-definite', {
+    rule: 'a stopped batch is definite only if none of its numbers may have been allocated',
+    file: 'client/next-many.ts',
+    from: 'batch.isDefinite',
+    to: 'true',
+    test: ['client/calls.test.ts', 'rejects an aborted batch that is partly answered'],
+  }),
+  mutant('client-blames-the-server-for-its-own-stall', {
+    rule: 'an attempt does not time out while the process is too busy to read its reply',
+    file: 'rpc/client/keepalive.ts',
+    from: '(nowMs - dueMs) * EXCHANGE_TURNS > nowMs - sinceMs',
+    to: 'false',
+    test: ['client/calls.test.ts', 'keeps waiting for a reply that needs several long turns'],
   }),
   mutant('overlapping-calls-are-an-alarm', {
     rule: 'invariant 1: only a call that had returned before this one began counts',
@@ -247,8 +268,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('budget-of-a-fast-call', {
     rule: 'a call ends with its budget, wherever it waits',
     file: 'client/transport/stream.ts',
-    from: 'while (this.deadlineMs <= nowMs)',
-    to: 'while (this.deadlineMs < 0)',
+    from: 'if (this.#deadlineMs > nowMs)',
+    to: 'if (true)',
     test: ['client/transport/stream.test.ts', 'ends an operation when its own time is over, on the way or in line'],
   }),
   mutant('sent-said-to-be-definite', {
@@ -435,8 +456,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   }),
   mutant('client-read-timeout-not-stretched', {
     rule: 'a reader stretches the write timeout by drift and margin',
-    file: 'client/transport/attempt.ts',
-    from: 'stableAfterMsOf(this.#cache.table ?? {})',
+    file: 'client/transport/operations.ts',
+    from: 'stableAfterMsOf(terms())',
     to: '10_000',
     test: ['client/reader.test.ts', 'waits the drift-adjusted write timeout with a server of 0.1.0'],
   }),
@@ -485,8 +506,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-read-stays-with-a-silent-owner', {
     rule: 'a watch without heartbeats is given up',
     file: 'client/transport/watch.ts',
-    from: 'clock.after(WATCH_SILENCE_MAX_MS,',
-    to: 'clock.after(Infinity,',
+    from: 'afterReading(clock, WATCH_SILENCE_MAX_MS,',
+    to: 'afterReading(clock, Infinity,',
     test: ['client/reader.test.ts', 'leaves an owner that stops responding'],
   }),
   mutant('client-read-needs-watch', {

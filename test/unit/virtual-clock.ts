@@ -55,6 +55,14 @@ export class VirtualClock implements Clock {
     this.#moveTo(this.#monoMs + forMs);
   }
 
+  /** Fires the timers that are due and runs no deferred call, as the timers phase of Node's event loop does. */
+  fireDue(): void {
+    for (const timer of this.#timers.filter(({ atMs }) => atMs <= this.#monoMs)) {
+      this.#forget(timer);
+      timer.fire();
+    }
+  }
+
   /** Runs what was deferred and every timer that comes due within `byMs`, each at its own moment. */
   advance(byMs: number): void {
     const untilMs = this.#monoMs + byMs;

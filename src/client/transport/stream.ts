@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/clock.js';
+import { type Clock, inMicrotask } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -159,7 +159,7 @@ export class OperationStream {
   #scheduleFlush(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
-    queueMicrotask(this.#endTurn);
+    inMicrotask(this.#endTurn);
   }
 
   readonly #endTurn = (): void => {

@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/clock.js';
+import { type Clock, inMicrotask } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -73,14 +73,14 @@ export class Subscriptions {
   /** Returns a function that unsubscribes. Throws RESOURCE_EXHAUSTED at the limit. */
   subscribe(subscriber: Subscriber): () => void {
     if (this.#count >= SUBSCRIPTIONS_MAX) throw busyError(`this client watches ${SUBSCRIPTIONS_MAX} counters already`);
-    if (this.#new.size === 0) queueMicrotask(() => this.#route([...this.#new]));
+    if (this.#new.size === 0) inMicrotask(() => this.#route([...this.#new]));
     this.#new.add(subscriber);
     return () => void this.#remove(subscriber);
   }
 
   /** Moves subscriptions to their new owners, after the reply that brought the table has been processed. */
   onTable(): void {
-    if (this.#count > 0) queueMicrotask(() => this.#route([...this.#routed.keys(), ...this.#unrouted]));
+    if (this.#count > 0) inMicrotask(() => this.#route([...this.#routed.keys(), ...this.#unrouted]));
   }
 
   /** Drops all subscriptions without calling them. */
@@ -276,7 +276,7 @@ class OwnerFeed {
 
   /** Must be called BEFORE a change is queued. */
   #scheduleFlush(): void {
-    if (this.#added.size + this.#removed.length === 0) queueMicrotask(() => this.#flush());
+    if (this.#added.size + this.#removed.length === 0) inMicrotask(() => this.#flush());
   }
 
   #flush(): void {
