@@ -166,7 +166,7 @@ export class StoreNode {
       this.transport.queryMembers();
       this.#sendCheckpoint();
       this.#reconcileLevel();
-      this.#growth.sample(this.state.sections, this.#options.clock.nowMs());
+      this.#growth.sample(this.state.sections, this.#options.clock.nowMs(), this.state.imports);
     });
   }
 

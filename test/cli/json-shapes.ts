@@ -394,6 +394,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
       byRate: 'uint64',
       least: 'uint64',
       bump: 'uint64',
+      importedPercent: 'number',
     },
   },
   StoreRecovery: {

@@ -277,4 +277,25 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     to: 'if (false) return { name,',
     test: ['store/state/settings.test.ts', 'like release 0.2.0 below cluster level 3'],
   }),
+  mutant('import-counted-twice', {
+    rule: 'the bump of a restore excludes only growth that is known to be an import',
+    file: 'store/state/imports.ts',
+    from: 'from > upTo ? from : upTo',
+    to: 'from',
+    test: ['store/state/imports.test.ts', 'counts a repeated span once'],
+  }),
+  mutant('import-beyond-max-seq', {
+    rule: 'the bump of a restore excludes only growth that is known to be an import',
+    file: 'store/state/imports.ts',
+    from: 'to < maxSeq ? to : maxSeq',
+    to: 'to',
+    test: ['store/state/imports.test.ts', 'has really grown'],
+  }),
+  mutant('counters-below-an-import-not-lifted', {
+    rule: 'the bump of a restore excludes only growth that is known to be an import',
+    file: 'store/snapshot/restart-state.ts',
+    from: 'bump: bump + extra,',
+    to: 'bump,',
+    test: ['store/state/imports.test.ts', 'lifts only the imported section'],
+  }),
 ];

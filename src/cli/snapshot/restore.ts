@@ -13,7 +13,7 @@ import { keySetOf, setOf } from '../../model/sets.js';
 import { quietGrpc } from '../../rpc/transport.js';
 import { countsOf, readSnapshotFile, stateOf } from '../../store/snapshot/file.js';
 import type { SnapshotHeader } from '../../store/snapshot/metadata.js';
-import { BUMP_MAX, type BumpEstimate, safeBump } from '../../store/snapshot/restart-state.js';
+import { BUMP_MAX, type BumpEstimate, highestTraffic, safeBump } from '../../store/snapshot/restart-state.js';
 import { restoreStores } from '../../store/snapshot/restore.js';
 import type { StoreState } from '../../store/state/state.js';
 import { liveNodes } from '../inspect.js';
@@ -59,6 +59,10 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
   if (bump > BUMP_MAX) throw new RefusedError(`nothing was done: the bump would be ${bump}, but the maximum is ${BUMP_MAX}; give --bump N`);
   if (!args.isRehearsal) await requireOldClusterStopped(replica.state, header.clusterId, config);
   voices.output.talk(explainBump(estimate, bump));
+  const importedPercent = given === undefined ? estimate?.importedPercent : undefined;
+  const { size } = replica.state.imports;
+  if (importedPercent !== undefined && size > 0)
+    voices.output.talk(`imports do not count as traffic; the sections that they lifted (${size}) also rise by ${importedPercent}% of that lift`);
   const isConfirmed = args.confirm === config.cluster;
   if (args.confirm !== undefined && !isConfirmed)
     throw new RefusedError(`nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${config.cluster}'`);
@@ -70,6 +74,7 @@ export async function snapshotRestore(args: RestoreArgs, voices: Streams): Promi
     clusterId: config.cluster,
     members: config.members,
     bump,
+    importedPercent,
     isRehearsal: args.isRehearsal,
     isMember: args.memberOf !== undefined,
     folder: resolve(args.dataDir),
@@ -147,8 +152,8 @@ function checkCluster(config: StoreConfig, { header, state }: { readonly header:
 }
 
 function estimateBump({ takenAtMs, version, growth }: SnapshotHeader, state: StoreState): BumpEstimate | undefined {
-  const { maxSeq, raiseBy } = countsOf(state);
-  return safeBump({ raiseBy, maxSeq, generation: version.generation, takenAtMs, growth, nowMs: systemClock.wallMs() });
+  const { raiseBy } = countsOf(state);
+  return safeBump({ raiseBy, maxSeq: highestTraffic(state), generation: version.generation, takenAtMs, growth, nowMs: systemClock.wallMs() });
 }
 
 function requireEstimate(estimate: BumpEstimate | undefined): BumpEstimate {

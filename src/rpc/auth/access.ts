@@ -90,6 +90,7 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'EnableKeys',
     'RetireKeys',
     'RaiseWriteTimeout',
+    'RecordImport',
   ]),
   ...rows('grpc.health.v1.Health', ANYONE, ['Check', 'Watch']),
 ]);

@@ -23,6 +23,7 @@ import type { LeaseAuthority, PlacementPort, PlannedMove } from '../arbiter-port
 import type { StoreNode } from '../node.js';
 import { mayHaveLostEntries } from '../snapshot/restart-state.js';
 import type { AuditInfo, Command } from '../state/command.js';
+import { IMPORTS_LEVEL, SPANS_MAX } from '../state/imports.js';
 import { refusalError, type Result } from '../state/result.js';
 import { refuseKeySlots } from '../state/state-machine.js';
 import type { Cluster, Section } from '../state/state.js';
@@ -76,6 +77,7 @@ export function placementService(parts: PlacementParts): Service {
       raiseWriteTimeout: handlers.unary<wire.RaiseWriteTimeoutRequest, wire.RaiseWriteTimeoutResponse>((request) =>
         service.raiseWriteTimeout(request),
       ),
+      recordImport: handlers.unary<wire.RecordImportRequest, wire.RecordImportResponse>((request) => service.recordImport(request)),
     },
   };
 }
@@ -287,6 +289,15 @@ class PlacementHandlers {
     checkWriteTimeout(writeTimeoutMs);
     node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');
     await this.#propose({ type: 'raiseWriteTimeout', writeTimeoutMs, ...this.#auditInfo(reason) });
+    return {};
+  }
+
+  async recordImport({ spans }: wire.RecordImportRequest): Promise<wire.RecordImportResponse> {
+    const { node } = this.#parts;
+    node.requireLeading();
+    if (spans.length > SPANS_MAX) throw invalid(`a request has at most ${SPANS_MAX} spans, got ${spans.length}`);
+    node.level.requireLevel(IMPORTS_LEVEL, 'recording imports');
+    await this.#propose({ type: 'recordImport', spans });
     return {};
   }
 

@@ -1,55 +1,76 @@
+import { type Imports, NO_IMPORTS } from '../state/imports.js';
+
 /** One raise covers about a minute of a section's traffic, so a shorter interval would measure only spikes. */
 export const SAMPLE_EVERY_MS = 60_000;
 
 /** The peak rate at which a node has seen numbers being used. */
 export interface Growth {
-  /** The growth of maxSeq in the busiest section during its busiest minute. */
+  /** The growth of maxSeq in the busiest section during its busiest minute, without recorded imports. */
   readonly maxSeqPerSecond: number;
   /** The length of the observation. */
   readonly observedMs: number;
 }
 
-interface SectionSample {
-  readonly maxSeq: bigint;
+interface Sample {
+  readonly sections: readonly { readonly maxSeq: bigint }[];
+  /** By section, how much of that maxSeq comes from imports. It grows when an import is recorded after the sample. */
+  readonly imported: Map<number, bigint>;
+  readonly atMs: number;
 }
 
 /**
  * Tracks the fastest growth of any section. The rate is stored in each backup, so that a restore can estimate how many
- * numbers were issued after it.
+ * numbers were issued after it. An import is recorded just after its growth, so an interval is final only when the next
+ * one ends.
  */
 export class GrowthMeter {
-  #before: readonly SectionSample[] = [];
-  #beforeMs = 0;
-  #startedMs: number | undefined;
+  /** The start and the end of the last interval. */
+  #start: Sample | undefined;
+  #end: Sample | undefined;
+  #imports = NO_IMPORTS;
+  #startedMs = 0;
+  /** The peak of all intervals but the last. */
   #peakPerSecond = 0;
 
   /** Takes a sample if one is due, and is cheap otherwise. Sections are immutable, so a shallow copy is enough. */
-  sample(sections: readonly SectionSample[], nowMs: number): void {
-    const tookMs = nowMs - this.#beforeMs;
-    if (this.#startedMs !== undefined) {
-      if (tookMs < SAMPLE_EVERY_MS) return;
-      // Round up, because underestimating the rate is unsafe.
-      this.#peakPerSecond = Math.max(this.#peakPerSecond, Math.ceil((this.#largestGrowth(sections) * 1000) / tookMs));
-    } else if (sections.length > 0) this.#startedMs = nowMs;
-    this.#before = [...sections];
-    this.#beforeMs = nowMs;
+  sample(sections: Sample['sections'], nowMs: number, imports = NO_IMPORTS): void {
+    if (imports !== this.#imports) for (const sample of [this.#start, this.#end]) if (sample !== undefined) noteImports(sample, imports);
+    this.#imports = imports;
+    if (sections.length === 0 || (this.#end !== undefined && nowMs - this.#end.atMs < SAMPLE_EVERY_MS)) return;
+    if (this.#end === undefined) this.#startedMs = nowMs;
+    this.#peakPerSecond = this.peak?.maxSeqPerSecond ?? 0;
+    this.#start = this.#end;
+    this.#end = { sections: [...sections], imported: new Map(), atMs: nowMs };
+    noteImports(this.#end, imports);
   }
 
   /** `undefined` until one full interval has been measured. */
   get peak(): Growth | undefined {
-    if (this.#startedMs === undefined || this.#beforeMs === this.#startedMs) return undefined;
-    return { maxSeqPerSecond: this.#peakPerSecond, observedMs: Math.round(this.#beforeMs - this.#startedMs) };
+    const [start, end] = [this.#start, this.#end];
+    if (start === undefined || end === undefined) return undefined;
+    // Round up, because underestimating the rate is unsafe.
+    const lastPerSecond = Math.ceil((largestGrowth(start, end) * 1000) / (end.atMs - start.atMs));
+    return { maxSeqPerSecond: Math.max(this.#peakPerSecond, lastPerSecond), observedMs: Math.round(end.atMs - this.#startedMs) };
   }
+}
 
-  #largestGrowth(sections: readonly SectionSample[]): number {
-    let most = 0n;
-    for (const [at, section] of sections.entries()) {
-      const before = this.#before[at];
-      // New key sections have no earlier sample, and a release may lower maxSeq.
-      if (before === undefined || before === section || section.maxSeq <= before.maxSeq) continue;
-      const grown = section.maxSeq - before.maxSeq;
-      if (grown > most) most = grown;
-    }
-    return Number(most);
+/** Counts only the imported numbers at or below the sampled maxSeq. */
+function noteImports({ sections, imported }: Sample, imports: Imports): void {
+  for (const [at, { amount, upTo }] of imports) {
+    const maxSeq = sections[at]?.maxSeq ?? 0n;
+    const below = upTo > maxSeq ? amount - (upTo - maxSeq) : amount;
+    if (below > (imported.get(at) ?? 0n)) imported.set(at, below);
   }
+}
+
+function largestGrowth(start: Sample, end: Sample): number {
+  let most = 0n;
+  for (const [at, section] of end.sections.entries()) {
+    const before = start.sections[at];
+    // New key sections have no earlier sample, and a release may lower maxSeq.
+    if (before === undefined || before === section) continue;
+    const grown = section.maxSeq - before.maxSeq - ((end.imported.get(at) ?? 0n) - (start.imported.get(at) ?? 0n));
+    if (grown > most) most = grown;
+  }
+  return Number(most);
 }

@@ -4,6 +4,7 @@ import { type Incarnation, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
 import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
+import { type ImportedSpan, withSpans } from '../state/imports.js';
 import { AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
 import { isJoiningMember } from '../storage/data-dir.js';
 import type { Growth } from './growth.js';
@@ -24,6 +25,8 @@ interface RestartOptions {
   readonly generation: number;
   /** Added to every maxSeq. It must exceed what the lost entries can have granted. */
   readonly bump: bigint;
+  /** Each section also rises by this percentage of what was imported into it. See BumpEstimate. */
+  readonly importedPercent?: number | undefined;
 }
 
 export interface Recovery extends RestartOptions {
@@ -45,7 +48,7 @@ export interface Restoration extends RestartOptions {
 /** The facts from which the bump of a restore is estimated. */
 export interface BumpInput {
   readonly raiseBy: bigint;
-  /** The highest maxSeq of any section in the snapshot. */
+  /** The highest maxSeq of any section in the snapshot, without recorded imports (`highestTraffic`). */
   readonly maxSeq: bigint;
   /** The Unix time in seconds of the bootstrap, or of the last recovery or restore. */
   readonly generation: number;
@@ -67,6 +70,12 @@ export interface BumpEstimate {
   /** One window, which a single raise may have added right after the snapshot. */
   readonly least: bigint;
   readonly bump: bigint;
+  /**
+   * The traffic of counters below an imported one does not show in maxSeq, and one of them may be about to overtake it.
+   * Such a section therefore also rises by this percentage of its imports, at most 100. That covers a counter that keeps
+   * its average rate, unless the snapshot is older than the cluster was when it was taken.
+   */
+  readonly importedPercent: number;
 }
 
 /**
@@ -164,7 +173,13 @@ export function safeBump({ raiseBy, maxSeq, generation, takenAtMs, growth, nowMs
   const byRate = BigInt(Math.ceil((ageMs / 1000) * perSecond * SAFETY_FACTOR));
   const least = largest(raiseBy, RAISE_AHEAD_MAX);
   const rates = { observedPerSecond: growth?.maxSeqPerSecond, meanPerSecond };
-  return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, bump: largest(byRate, least) };
+  const importedPercent = Math.min(100, Math.ceil((100 * SAFETY_FACTOR * ageMs) / Math.max(1000, lifeMs)));
+  return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, bump: largest(byRate, least), importedPercent };
+}
+
+/** The highest maxSeq of any section, without the growth that is known to come from imports. */
+export function highestTraffic({ sections, imports }: StoreState): bigint {
+  return sections.reduce((most: bigint, { maxSeq }, at) => largest(most, maxSeq - (imports.get(at)?.amount ?? 0n)), 0n);
 }
 
 function requireCluster({ cluster }: StoreState, { generation }: RestartOptions): Cluster {
@@ -175,14 +190,19 @@ function requireCluster({ cluster }: StoreState, { generation }: RestartOptions)
 }
 
 /** Also bumps sections that never had an owner, because a lost entry may have assigned them. */
-function retire(state: StoreState, { bump }: RestartOptions): number {
+function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions): number {
+  // The extra lift is no traffic either, so it counts as imported.
+  const spans: ImportedSpan[] = [];
   // Sections that shared a value also share the bumped value.
   const known = new Map<Section, Section>();
   for (const [number, section] of state.sections.entries()) {
     const lifted = known.get(section) ?? liftedFrom(section, { bump, number });
     known.set(section, lifted);
-    state.setSection(number, lifted);
+    const extra = ((state.imports.get(number)?.amount ?? 0n) * BigInt(importedPercent)) / 100n;
+    state.setSection(number, extra === 0n ? lifted : liftedFrom(section, { bump: bump + extra, number }));
+    if (extra > 0n) spans.push({ section: number, from: lifted.maxSeq, to: lifted.maxSeq + extra });
   }
+  state.setImports(withSpans(state.imports, spans, state.sections));
   for (const alloc of state.allocs) {
     // No existing incarnation may return. A new incarnation registers as usual.
     state.setAlloc({ ...alloc, incarnation: NO_INCARNATION, former: [alloc.incarnation, ...alloc.former], state: 'gone' });

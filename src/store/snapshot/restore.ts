@@ -22,6 +22,8 @@ export interface RestoreOptions {
   /** The initial voters of the new cluster. */
   readonly members: readonly ConfiguredMember[];
   readonly bump: bigint;
+  /** See BumpEstimate. Absent: 0. */
+  readonly importedPercent?: number | undefined;
   /** The restore is for practice, and the old cluster is still live. */
   readonly isRehearsal: boolean;
   /** The set belongs to another set's map, so its key slots are retired. */
@@ -108,7 +110,7 @@ async function requireEmptyFolder(folder: string): Promise<void> {
 }
 
 function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
-  const { replica, members, clusterId, bump, wallMs, at, isRehearsal, isMember } = options;
+  const { replica, members, clusterId, bump, importedPercent, wallMs, at, isRehearsal, isMember } = options;
   const old = replica.state.cluster;
   assert(old !== undefined, 'a snapshot that was checked has a cluster');
   const generation = generationAfter(old.version.generation, wallMs);
@@ -118,7 +120,7 @@ function rewriteState(options: StateOptions, dataDirs: readonly DataDir[]) {
     return { id, name, peerAddress, address, nodeUuid };
   });
   const sectionsLifted = replica.amend(startPosition(options), (state) => {
-    const sectionCount = restoreState(state, { generation, bump, clusterId, members: known, isRehearsal, isMember });
+    const sectionCount = restoreState(state, { generation, bump, importedPercent, clusterId, members: known, isRehearsal, isMember });
     const reason = `from a snapshot of cluster ${old.clusterId} at index ${at.index}, lifted by ${bump}`;
     recordAudit(state, { kind: 'restore', reason, atMs: Math.round(wallMs), term: startPosition(options).term, sectionCount });
     return sectionCount;

@@ -111,6 +111,8 @@ function toWire(command: Command): Wire {
       return { $case: 'retireKeys', value: auditInfoToWire(command) };
     case 'raiseWriteTimeout':
       return { $case: 'raiseWriteTimeout', value: { writeTimeoutMs: command.writeTimeoutMs, ...auditInfoToWire(command) } };
+    case 'recordImport':
+      return { $case: 'recordImport', value: { spans: [...command.spans] } };
     case 'setSets': {
       const { basedOn, sets, isCopy } = command;
       return { $case: 'setSets', value: { basedOn: BigInt(basedOn), sets: setMapToWire(sets), isCopy, ...auditInfoToWire(command) } };
@@ -194,6 +196,8 @@ function fromWire(wire: Wire): Command {
       return { type: 'retireKeys', ...auditInfoFromWire(wire.value) };
     case 'raiseWriteTimeout':
       return { type: 'raiseWriteTimeout', writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs), ...auditInfoFromWire(wire.value) };
+    case 'recordImport':
+      return { type: 'recordImport', spans: wire.value.spans };
     case 'setSets': {
       const { basedOn, sets, isCopy } = wire.value;
       return {

@@ -5,6 +5,7 @@ import type { LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
 import type { SetMap } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
+import type { ImportedSpan } from './imports.js';
 
 /** One incarnation of an AllocSvr. */
 export interface Caller {
@@ -104,5 +105,7 @@ export type Command =
   /** Stops this set from serving keys, permanently. */
   | ({ readonly type: 'retireKeys' } & AuditInfo)
   | ({ readonly type: 'raiseWriteTimeout'; readonly writeTimeoutMs: number } & AuditInfo)
+  /** Tells growth by an import from traffic, for the bump of a restore. It changes no section. */
+  | { readonly type: 'recordImport'; readonly spans: readonly ImportedSpan[] }
   /** Changes the set map by compare-and-set in the home set. With `isCopy`, another set accepts any newer version. */
   | ({ readonly type: 'setSets'; readonly basedOn: number; readonly sets: SetMap; readonly isCopy: boolean } & AuditInfo);

@@ -28,6 +28,7 @@ import {
   AllocRecord,
   AuditRecord,
   ClusterRecord,
+  ImportsRecord,
   LevelRecord,
   LineageRecord,
   MemberRecord,
@@ -37,6 +38,7 @@ import {
 } from '../../rpc/gen/seqsvr/v1/log.js';
 import { CorruptionError } from '../storage/errors.js';
 import type { Caller } from './command.js';
+import type { Imported, ImportedSpan } from './imports.js';
 import { isSameSection, type Section } from './section-table.js';
 import { type Alloc, type AuditEntry, BLOCK_PREFIX, LEVEL_KEY, SECTIONS_PER_BLOCK, StoreState } from './state.js';
 
@@ -53,7 +55,7 @@ const uniformBlocks = new WeakMap<Section, Uint8Array>();
 /**
  * Encodes the protobuf record for one key. The encoding is deterministic, so equal states yield equal bytes.
  *
- * Keys: cluster | level | lineage | alloc/<id> | member/<id> | removed | audit/<index> | block/<number>
+ * Keys: cluster | level | lineage | imports | alloc/<id> | member/<id> | removed | audit/<index> | block/<number>
  */
 export function recordOf(state: StoreState, key: string): StateWrite {
   // Blocks come by the thousand, and splitting a key would cost more than encoding a uniform one.
@@ -66,6 +68,10 @@ export function recordOf(state: StoreState, key: string): StateWrite {
       return { key, value: LevelRecord.encode({ level: state.level }).finish() };
     case 'lineage':
       return { key, value: LineageRecord.encode({ clusterIds: [...state.lineage], isRehearsal: state.isRehearsal }).finish() };
+    case 'imports': {
+      const spans = [...state.imports].map(([section, { amount, upTo }]) => ({ section, from: upTo - amount, to: upTo }));
+      return { key, value: ImportsRecord.encode({ spans: spans.sort((one, other) => one.section - other.section) }).finish() };
+    }
     case 'alloc': {
       const alloc = state.alloc(parseAllocId(name));
       return { key, value: alloc && AllocRecord.encode({ ...alloc, former: [...alloc.former], dead: [...alloc.dead] }).finish() };
@@ -223,6 +229,8 @@ function load(state: StoreState, key: string, value: Uint8Array): void {
       const { clusterIds, isRehearsal } = LineageRecord.decode(value);
       return state.setLineage(clusterIds, { isRehearsal });
     }
+    case 'imports':
+      return state.setImports(new Map(ImportsRecord.decode(value).spans.map(importedFrom)));
     case 'alloc':
       return state.setAlloc(allocFrom(AllocRecord.decode(value)));
     case 'member': {
@@ -284,6 +292,11 @@ function sectionFrom(record: SectionRecord): Section {
     section.owner === undefined && section.next === undefined && section.handoff === undefined && section.maxSeq === 0n && !section.isPinned;
   if (section.epoch === 0 && !isUntouched) throw new CorruptionError('a section in epoch 0 has an owner, numbers, a successor, a handoff or a pin');
   return section;
+}
+
+function importedFrom({ section, from, to }: ImportedSpan): [number, Imported] {
+  if (to <= from) throw new CorruptionError(`the imports of section ${section} end at ${to} and begin at ${from}`);
+  return [section, { amount: to - from, upTo: to }];
 }
 
 function handoffFrom({ handoffEpoch, handoffDigest, handoffAllocId }: SectionRecord): Handoff | undefined {

@@ -10,6 +10,7 @@ import { writeTimeoutMsOf } from '../../model/stable.js';
 import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
 import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
+import { IMPORTS_LEVEL, withSpans } from './imports.js';
 import { bumpVersion, recordAudit, type RaiseOutcome, type Refusal, refuse, refuseSuperseded, type Result } from './result.js';
 import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
 import type { Cluster, StoreState } from './state.js';
@@ -68,6 +69,8 @@ export function apply(state: StoreState, command: Command, entryTerm: number): R
       return applyRetireKeys(state, command, entryTerm);
     case 'raiseWriteTimeout':
       return applyRaiseWriteTimeout(state, command, entryTerm);
+    case 'recordImport':
+      return applyRecordImport(state, command);
     case 'setSets':
       return applySetSets(state, command, entryTerm);
     default:
@@ -350,6 +353,13 @@ function applyRaiseWriteTimeout(state: StoreState, command: CommandOf<'raiseWrit
   state.setCluster({ ...cluster, writeTimeoutMs });
   bumpVersion(state);
   recordAudit(state, { ...command, kind: 'raiseWriteTimeout', term: entryTerm });
+  return { type: 'done' };
+}
+
+function applyRecordImport(state: StoreState, { spans }: CommandOf<'recordImport'>): Result {
+  if (state.level < IMPORTS_LEVEL)
+    return refuse('INVALID_ARGUMENT', `recording an import needs cluster level ${IMPORTS_LEVEL}, and it is ${state.level}`);
+  state.setImports(withSpans(state.imports, spans, state.sections));
   return { type: 'done' };
 }
 

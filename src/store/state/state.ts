@@ -10,6 +10,7 @@ import { LINEAGE_MAX, type SetMap } from '../../model/sets.js';
 import { NO_VERSION, type Version } from '../../model/version.js';
 import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
 import type { Caller, Member } from './command.js';
+import { type Imports, NO_IMPORTS } from './imports.js';
 import { type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
 
 export type { Section } from './section-table.js';
@@ -104,6 +105,7 @@ export class StoreState {
   #level = 0;
   #lineage: readonly string[] = [];
   #isRehearsal = false;
+  #imports = NO_IMPORTS;
   readonly #allocs = new Map<AllocId, Alloc>();
   readonly #members = new Map<number, MemberEntry>();
   #removed: readonly RemovedMember[] = [];
@@ -142,6 +144,15 @@ export class StoreState {
     this.#isRehearsal = isRehearsal;
     this.#table = undefined;
     if (clusterIds.length > 0 || isRehearsal) this.#touched.add('lineage');
+  }
+
+  get imports(): Imports {
+    return this.#imports;
+  }
+
+  setImports(imports: Imports): void {
+    this.#imports = imports;
+    if (imports.size > 0) this.#touched.add('imports');
   }
 
   setLevel(level: number): void {
@@ -289,6 +300,7 @@ export class StoreState {
       'cluster',
       ...(this.#level === 0 ? [] : [LEVEL_KEY]),
       ...(this.#lineage.length === 0 && !this.#isRehearsal ? [] : ['lineage']),
+      ...(this.#imports.size === 0 ? [] : ['imports']),
       ...this.allocs.map(({ id }) => `alloc/${id}`),
       ...this.members.map(({ id }) => `member/${id}`),
       ...removed,

@@ -29,6 +29,7 @@ const NAMES = [
   'enableKeys',
   'retireKeys',
   'raiseWriteTimeout',
+  'recordImport',
 ];
 const METHODS: readonly Method[] = NAMES.map((method) => ({ service: 'PlacementService', method }));
 const ELECTION_MAX_MS = 1_000;

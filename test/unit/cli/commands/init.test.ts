@@ -23,6 +23,12 @@ const OPTIONS: InitOptions = {
 };
 
 describe('init', () => {
+  it('gives a set that will join another its uids and no key slots', () => {
+    const newSet = { firstUid: 2n ** 60n, lastUid: 2n ** 60n + 999_999n };
+    const [store] = initFiles({ ...OPTIONS, newSet }).map(({ name, text }) => parseConfig(text, name));
+    expect(store).to.deep.include({ geometry: { ...newSet, uidsPerSection: 100_000 }, keySlots: 0 });
+  });
+
   it('makes a store and an AllocSvr for each machine, which agree on who is where', () => {
     const configs = initFiles(OPTIONS).map(({ name, text }) => parseConfig(text, name));
     expect(configs.map(({ role, name }) => `${role} ${name}`)).to.deep.equal([

@@ -97,6 +97,7 @@ describe('access rules', () => {
           'SetSets',
           'EnableKeys',
           'RetireKeys',
+          'RecordImport',
           'RaiseWriteTimeout',
           'HoldLevel',
           'RaiseLevel',

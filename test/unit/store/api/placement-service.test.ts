@@ -361,6 +361,7 @@ describe('PlacementService', () => {
       const { hash } = node.store.replica;
       await refusal(enable());
       await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '' }, CALL));
+      await refusal(channel.call(Placement.recordImport, { spans: [] }, CALL));
       await channel.call(Placement.retireKeys, { reason: '' }, CALL);
       expect(node.store.replica.hash).to.equal(hash);
     });

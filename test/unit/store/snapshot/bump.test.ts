@@ -27,7 +27,12 @@ describe('the bump of a restore', () => {
       byRate: 72_000_000n,
       least: RAISE_AHEAD_MAX,
       bump: 72_000_000n,
+      importedPercent: 10,
     });
+  });
+
+  it('at most doubles what was imported into a section', () => {
+    expect(safeBump({ ...past, nowMs: TAKEN_AT_MS + 1_000 * HOUR_MS })?.importedPercent).to.equal(100);
   });
 
   it('is never less than what one raise may open, nor than a larger raiseBy', () => {

@@ -76,6 +76,7 @@ const anyCommand = fc.oneof(
   fc.record({ type: fc.constant('setLease'), lease, ...motive }),
   fc.record({ type: fc.constant('settleWait'), arbiterTerm: safe, leaseNumber: safe }),
   fc.record({ type: fc.constant('setSets'), basedOn: safe, isCopy: fc.boolean(), sets, ...motive }),
+  fc.record({ type: fc.constant('recordImport'), spans: fc.array(fc.record({ section: index, from: seq, to: seq }), { maxLength: 5 }) }),
   fc.record({ type: fc.constant('raise'), ...caller, raises: fc.array(fc.record({ section: index, epoch: safe, to: seq }), { maxLength: 5 }) }),
   fc.record({
     type: fc.constant('release'),

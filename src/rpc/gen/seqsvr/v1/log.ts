@@ -72,6 +72,9 @@ export interface Command {
     | //
     /** Raises the write timeout. Requires cluster level 2. */
     { $case: "raiseWriteTimeout"; value: RaiseWriteTimeoutCommand }
+    | //
+    /** Records how far an import lifted sections. Requires cluster level 3. */
+    { $case: "recordImport"; value: RecordImportCommand }
     | undefined;
 }
 
@@ -409,6 +412,28 @@ export interface RaiseWriteTimeoutCommand {
   atUnixMs: bigint;
 }
 
+/** Tells growth by an import from traffic, for the bump of a restore. It changes no section. */
+export interface RecordImportCommand {
+  /** At most 1,000 spans. */
+  spans: ImportedSpan[];
+}
+
+/** An import lifted the max_seq of one section. */
+export interface ImportedSpan {
+  /** The section's number. */
+  section: number;
+  /** The max_seq before the import. */
+  from: bigint;
+  /** The highest number that was imported. */
+  to: bigint;
+}
+
+/** The growth that is known to come from imports. Omitted if there is none. Requires cluster level 3. */
+export interface ImportsRecord {
+  /** One span for each section, in section order. It ends where the last import did, and is as long as all together. */
+  spans: ImportedSpan[];
+}
+
 /** The stored form of one block of consecutive sections. */
 export interface SectionBlock {
   /** Consecutive ranges that cover the block. */
@@ -649,6 +674,9 @@ export const Command: MessageFns<Command> = {
       case "raiseWriteTimeout":
         RaiseWriteTimeoutCommand.encode(message.command.value, writer.uint32(162).fork()).join();
         break;
+      case "recordImport":
+        RecordImportCommand.encode(message.command.value, writer.uint32(170).fork()).join();
+        break;
     }
     return writer;
   },
@@ -827,6 +855,14 @@ export const Command: MessageFns<Command> = {
               $case: "raiseWriteTimeout",
               value: RaiseWriteTimeoutCommand.decode(reader, reader.uint32()),
             };
+            continue;
+          }
+          case 21: {
+            if (tag !== 170) {
+              break;
+            }
+
+            message.command = { $case: "recordImport", value: RecordImportCommand.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2942,6 +2978,172 @@ export const RaiseWriteTimeoutCommand: MessageFns<RaiseWriteTimeoutCommand> = {
             }
 
             message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRecordImportCommand(): RecordImportCommand {
+  return { spans: [] };
+}
+
+export const RecordImportCommand: MessageFns<RecordImportCommand> = {
+  encode(message: RecordImportCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.spans) {
+      ImportedSpan.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecordImportCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecordImportCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.spans.push(ImportedSpan.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseImportedSpan(): ImportedSpan {
+  return { section: 0, from: 0n, to: 0n };
+}
+
+export const ImportedSpan: MessageFns<ImportedSpan> = {
+  encode(message: ImportedSpan, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.section !== 0) {
+      writer.uint32(8).uint32(message.section);
+    }
+    if (message.from !== 0n) {
+      if (BigInt.asUintN(64, message.from) !== message.from) {
+        throw new globalThis.Error("value provided for field message.from of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.from);
+    }
+    if (message.to !== 0n) {
+      if (BigInt.asUintN(64, message.to) !== message.to) {
+        throw new globalThis.Error("value provided for field message.to of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.to);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ImportedSpan {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseImportedSpan();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.section = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.from = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.to = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseImportsRecord(): ImportsRecord {
+  return { spans: [] };
+}
+
+export const ImportsRecord: MessageFns<ImportsRecord> = {
+  encode(message: ImportsRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.spans) {
+      ImportedSpan.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ImportsRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseImportsRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.spans.push(ImportedSpan.decode(reader, reader.uint32()));
             continue;
           }
         }

@@ -19,7 +19,7 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { Geometry, SetMap, Version } from "./common.js";
-import { AuditRecord, Policy } from "./log.js";
+import { AuditRecord, ImportedSpan, Policy } from "./log.js";
 import { LeaseTerms } from "./store.js";
 
 export interface GetArbiterRequest {
@@ -366,6 +366,14 @@ export interface RaiseWriteTimeoutRequest {
 }
 
 export interface RaiseWriteTimeoutResponse {
+}
+
+export interface RecordImportRequest {
+  /** At most 1,000 spans. */
+  spans: ImportedSpan[];
+}
+
+export interface RecordImportResponse {
 }
 
 function createBaseGetArbiterRequest(): GetArbiterRequest {
@@ -2917,6 +2925,87 @@ export const RaiseWriteTimeoutResponse: MessageFns<RaiseWriteTimeoutResponse> = 
   },
 };
 
+function createBaseRecordImportRequest(): RecordImportRequest {
+  return { spans: [] };
+}
+
+export const RecordImportRequest: MessageFns<RecordImportRequest> = {
+  encode(message: RecordImportRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.spans) {
+      ImportedSpan.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecordImportRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecordImportRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.spans.push(ImportedSpan.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRecordImportResponse(): RecordImportResponse {
+  return {};
+}
+
+export const RecordImportResponse: MessageFns<RecordImportResponse> = {
+  encode(_: RecordImportResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecordImportResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecordImportResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /**
  * Served by the Raft leader, which acts as the arbiter. Other StoreSvrs return NOT_LEADER with its address. The leader
  * confirms its leadership with a quorum for every call, so a response includes all earlier changes.
@@ -3108,6 +3197,20 @@ export const PlacementServiceService = {
       Buffer.from(RaiseWriteTimeoutResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RaiseWriteTimeoutResponse => RaiseWriteTimeoutResponse.decode(value),
   },
+  /**
+   * Records how far an import lifted sections, so that a restore does not take it for traffic. Repeating a call is
+   * harmless. Fails with INVALID_ARGUMENT below cluster level 3.
+   */
+  recordImport: {
+    path: "/seqsvr.v1.PlacementService/RecordImport" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RecordImportRequest): Buffer => Buffer.from(RecordImportRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RecordImportRequest => RecordImportRequest.decode(value),
+    responseSerialize: (value: RecordImportResponse): Buffer =>
+      Buffer.from(RecordImportResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RecordImportResponse => RecordImportResponse.decode(value),
+  },
 } as const;
 
 export interface PlacementServiceServer extends UntypedServiceImplementation {
@@ -3154,6 +3257,11 @@ export interface PlacementServiceServer extends UntypedServiceImplementation {
   retireKeys: handleUnaryCall<RetireKeysRequest, RetireKeysResponse>;
   /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
   raiseWriteTimeout: handleUnaryCall<RaiseWriteTimeoutRequest, RaiseWriteTimeoutResponse>;
+  /**
+   * Records how far an import lifted sections, so that a restore does not take it for traffic. Repeating a call is
+   * harmless. Fails with INVALID_ARGUMENT below cluster level 3.
+   */
+  recordImport: handleUnaryCall<RecordImportRequest, RecordImportResponse>;
 }
 
 export interface PlacementServiceClient extends Client {
@@ -3437,6 +3545,25 @@ export interface PlacementServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RaiseWriteTimeoutResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Records how far an import lifted sections, so that a restore does not take it for traffic. Repeating a call is
+   * harmless. Fails with INVALID_ARGUMENT below cluster level 3.
+   */
+  recordImport(
+    request: RecordImportRequest,
+    callback: (error: ServiceError | null, response: RecordImportResponse) => void,
+  ): ClientUnaryCall;
+  recordImport(
+    request: RecordImportRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RecordImportResponse) => void,
+  ): ClientUnaryCall;
+  recordImport(
+    request: RecordImportRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RecordImportResponse) => void,
   ): ClientUnaryCall;
 }
 

@@ -1,0 +1,57 @@
+import { expect } from 'chai';
+import { highestTraffic, restoreState } from '../../../../src/store/snapshot/restart-state.js';
+import { GENERATION, INIT, raiseOf, run, TestReplica } from '../fixture.js';
+
+const A = run('a1');
+const IMPORTED = 5_000_000_000n;
+const SPAN = { section: 0, from: 700n, to: IMPORTED };
+
+describe('the record of imports', () => {
+  /** Section 0 had 700 numbers of traffic, then an import, then 200 more. */
+  function imported(): TestReplica {
+    const store = TestReplica.with(A);
+    store.assign(A, 0, 2);
+    store.raise(A, raiseOf(0, 1, IMPORTED + 200n));
+    store.run({ type: 'recordImport', spans: [SPAN] });
+    return store;
+  }
+
+  it('leaves the traffic before and after an import, also after a restart', () => {
+    const store = imported();
+    store.restart();
+    expect(highestTraffic(store.state)).to.equal(900n);
+  });
+
+  it('leaves the traffic of other sections', () => {
+    const store = imported();
+    store.raise(A, raiseOf(1, 1, 4_000_000_000n));
+    expect(highestTraffic(store.state)).to.equal(4_000_000_000n);
+  });
+
+  it('counts a repeated span once', () => {
+    const store = imported();
+    store.run({ type: 'recordImport', spans: [SPAN, SPAN] });
+    expect(highestTraffic(store.state)).to.equal(900n);
+  });
+
+  it('counts a span only as far as its section has really grown', () => {
+    const store = imported();
+    const spans = [1, 5, 1_000_000].map((section) => ({ section, from: 100n, to: IMPORTED }));
+    store.run({ type: 'recordImport', spans });
+    expect([...store.state.imports.keys()]).to.deep.equal([0]);
+  });
+
+  it('is refused below cluster level 3', () => {
+    const store = new TestReplica();
+    store.run({ ...INIT, level: 2 });
+    expect(store.run({ type: 'recordImport', spans: [SPAN] })).to.include({ type: 'refused' });
+  });
+
+  it('lifts only the imported section further in a restore, which is no traffic either', () => {
+    const { state } = imported();
+    const restoration = { generation: GENERATION + 1, clusterId: 'd'.repeat(32), members: [], isRehearsal: false };
+    restoreState(state, { ...restoration, bump: 1_000n, importedPercent: 50 });
+    expect(state.sections.slice(0, 2).map(({ base }) => base)).to.deep.equal([IMPORTED + 1_200n + (IMPORTED - 700n) / 2n, 1_100n]);
+    expect(highestTraffic(state)).to.equal(1_900n);
+  });
+});
