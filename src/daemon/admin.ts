@@ -89,7 +89,8 @@ export async function withAdmin(options: {
   const query: QueryNodes = config.role === 'alloc' && security !== undefined ? () => Promise.resolve([]) : nodes.query;
   const monitor = new Monitor(context.clock, () => telemetry.sample(query));
   const page = new ConsoleHandler({ overview: () => monitor.overview(), hostName: splitAddress(config.advertise ?? config.listen).host });
-  const admin = await AdminServer.start({ address, metrics: telemetry.metrics, checks, debug, console: page, onBug: context.fail, security });
+  const { clock, fail: onBug } = context;
+  const admin = await AdminServer.start({ address, clock, security, metrics: telemetry.metrics, checks, debug, console: page, onBug });
   telemetry.listening(admin.address);
   context.log.write('info', 'adminListening', { address: admin.address });
   try {

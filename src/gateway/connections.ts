@@ -1,9 +1,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { UnderWay } from '../base/under-way.js';
-import { AbuseTracker } from '../rpc/server/abuse-tracker.js';
+import { type Listener, type PeerAddress, peerOf } from '../rpc/server/listener.js';
 import type { GatewayLimits } from './limits.js';
 import { bodyBytesOf, hasBody } from './request.js';
 import { type HttpResponse, jsonText, PreparedJson } from './response.js';
@@ -17,53 +16,28 @@ const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 /** The retry delay suggested for a long poll that found no room. */
 const LONG_POLL_RETRY_AFTER_MS = 1_000;
 
-/** Connection counters since the gateway started. */
-export interface ConnectionStats {
-  openCount: number;
-  /** Rejected or evicted at a connection limit, closed for pipelining too far, or from a blocked address. */
-  refusedCount: number;
-  /** Did not send a request in time. */
-  lateCount: number;
-  /** Did not read a response. */
-  unreadCount: number;
-  /** Sent invalid HTTP or oversized headers. */
-  brokenCount: number;
-}
-
-/**
- * Tracks and limits the gateway's connections and their requests. Thousands of well-behaved clients may share one
- * address, so an address is blocked only for sustained abuse, as on the gRPC ports.
- */
+/** Tracks and limits the requests of the gateway's connections. */
 export class Connections {
-  readonly stats: ConnectionStats = { openCount: 0, refusedCount: 0, lateCount: 0, unreadCount: 0, brokenCount: 0 };
   readonly #limits: GatewayLimits;
-  readonly #clock: Clock;
-  readonly #abuse: AbuseTracker;
-  /** The admitted TCP sockets. */
-  readonly #socketsByAddress = new Map<string, Set<Socket>>();
-  /** Connections that have never sent a request, oldest first, keyed by peerOf(). */
-  readonly #unused = new Map<string, { readonly socket: Socket; readonly address: string; readonly sinceMs: number }>();
+  readonly #listener: Pick<Listener, 'penalize' | 'expel'>;
   readonly #requestsBySocket = new Map<Socket, Set<HttpRequest>>();
   /** The requests that have passed start(). */
   readonly #started = new Set<HttpRequest>();
   /** The long polls that are waiting, with their callers. */
   readonly #parked = new Map<HttpRequest, string>();
   readonly #parkedCountByCaller = new Map<string, number>();
-  readonly #draining = new WeakSet<Socket>();
   /** Connections that were closed for pipelining too far, with their addresses. */
-  readonly #offenders = new WeakMap<Socket, string>();
+  readonly #offenders = new WeakMap<Socket, PeerAddress>();
   #inFlightCount = 0;
   #bodyBytesInFlight = 0;
 
-  constructor(limits: GatewayLimits, clock: Clock) {
+  constructor(limits: GatewayLimits, listener: Pick<Listener, 'penalize' | 'expel'>) {
     this.#limits = limits;
-    this.#clock = clock;
-    this.#abuse = new AbuseTracker(clock);
+    this.#listener = listener;
   }
 
   /** Open connections do not count as work, but bookkeeping that has outlived its socket does. */
   get underWay(): UnderWay {
-    const sockets = [...this.#socketsByAddress.values()].flatMap((ofAddress) => [...ofAddress]);
     return {
       requests: this.#inFlightCount,
       startedRequests: this.#started.size,
@@ -71,32 +45,11 @@ export class Connections {
       longPolls: this.#parked.size,
       callersWithLongPolls: this.#parkedCountByCaller.size,
       bodyBytes: this.#bodyBytesInFlight,
-      connectionsWithoutSocket: Math.max(this.stats.openCount, sockets.length) - sockets.filter(({ destroyed }) => !destroyed).length,
+      connectionsWithoutSocket: [...this.#requestsBySocket.keys()].filter(({ destroyed }) => destroyed).length,
     };
   }
 
-  /** Admits a new TCP connection, or closes it and returns false. */
-  admit(socket: Socket): boolean {
-    const address = socket.remoteAddress ?? '';
-    if (!this.#abuse.isAllowed(address) || !this.#makeRoom(address)) {
-      this.#reject(socket);
-      return false;
-    }
-    const peer = peerOf(socket);
-    const sockets = this.#socketsByAddress.get(address) ?? new Set();
-    this.#socketsByAddress.set(address, sockets.add(socket));
-    this.#unused.set(peer, { socket, address, sinceMs: this.#clock.nowMs() });
-    this.stats.openCount += 1;
-    socket.once('close', () => {
-      this.stats.openCount -= 1;
-      this.#unused.delete(peer);
-      sockets.delete(socket);
-      if (sockets.size === 0) this.#socketsByAddress.delete(address);
-    });
-    return true;
-  }
-
-  /** Registers the socket that carries the requests: the admitted one, or the TLS socket on top of it. */
+  /** Starts tracking a new connection. */
   register(socket: Socket): void {
     const requests = new Set<HttpRequest>();
     this.#requestsBySocket.set(socket, requests);
@@ -111,17 +64,17 @@ export class Connections {
 
   /**
    * Counts a request until its response is sent, and returns whether it may wait for start(). Returns `undefined`
-   * after closing a connection that is draining or has pipelined too far.
+   * after closing a connection that has pipelined too far.
    */
   begin(httpRequest: HttpRequest): boolean | undefined {
     const { socket } = httpRequest;
     const pipeline = this.#requestsBySocket.get(socket);
-    if (pipeline === undefined || this.#draining.has(socket)) return void socket.destroy();
+    if (pipeline === undefined) return void socket.destroy();
     if (pipeline.size >= this.#limits.pipelineDepthMax) {
-      this.#closeOffender(socket);
+      this.#offenders.set(socket, peerOf(socket));
+      this.#listener.expel(socket);
       return undefined;
     }
-    if (this.#unused.size > 0) this.#unused.delete(peerOf(socket));
     // Every connection may queue one request, so that a burst from thousands of clients is served.
     const mayQueue = pipeline.size === 0 || this.#inFlightCount < this.#limits.inFlightMax;
     const isAdmitted = mayQueue && this.#bodyBytesInFlight + this.#bodyBytesOf(httpRequest) <= this.#limits.bodyBytesInFlightMax;
@@ -159,8 +112,8 @@ export class Connections {
 
   /** Accounts for a request that Node parsed from data that it had read before the connection was closed. */
   discard(socket: Socket): void {
-    const address = this.#offenders.get(socket);
-    if (address !== undefined) this.#abuse.penalize(address, FAULTS_PER_DISCARDED_REQUEST);
+    const peer = this.#offenders.get(socket);
+    if (peer !== undefined) this.#listener.penalize(peer, FAULTS_PER_DISCARDED_REQUEST);
   }
 
   /** Whether a response is being sent on the connection, in which case nothing else may be written to it. */
@@ -168,57 +121,16 @@ export class Connections {
     return [...(this.#requestsBySocket.get(socket) ?? [])].some((httpRequest) => httpRequest.isAnswered);
   }
 
-  /** Closes a connection once its requests in flight are answered, and accepts no further requests on it. */
-  drain(socket: Socket): void {
-    this.#draining.add(socket);
-    if (this.#requestsBySocket.get(socket)?.size === 0) socket.destroySoon();
-  }
-
-  /** Closes the connections whose clients do not read their responses. */
-  closeUnread(): void {
+  /** Closes the connections whose clients do not read their responses, and returns their number. */
+  closeUnread(): number {
+    let count = 0;
     for (const [socket, requests] of this.#requestsBySocket) {
       const late = [...requests].filter((httpRequest) => httpRequest.isLate(this.#limits.lateChecksMax));
       if (late.length === 0) continue;
-      this.stats.unreadCount += 1;
+      count += 1;
       socket.destroy();
     }
-  }
-
-  /** Closes all connections, including those still in the TLS handshake. */
-  closeAll(): void {
-    for (const socket of this.#requestsBySocket.keys()) socket.destroy();
-    for (const sockets of this.#socketsByAddress.values()) for (const socket of sockets) socket.destroy();
-  }
-
-  /** Returns whether another connection from `address` fits, evicting the oldest unused connection if necessary. */
-  #makeRoom(address: string): boolean {
-    const isAddressFull = (this.#socketsByAddress.get(address)?.size ?? 0) >= this.#limits.connectionsPerAddressMax;
-    if (!isAddressFull && this.stats.openCount < this.#limits.connectionsMax) return true;
-    const cutoffMs = this.#clock.nowMs() - this.#limits.evictAfterMs;
-    for (const [peer, unused] of this.#unused) {
-      if (unused.sinceMs > cutoffMs) break;
-      if (isAddressFull && unused.address !== address) continue;
-      this.#unused.delete(peer);
-      this.#reject(unused.socket);
-      return true;
-    }
-    return false;
-  }
-
-  /** Closes a connection that has pipelined too far, and penalizes its address. */
-  #closeOffender(socket: Socket): void {
-    const address = socket.remoteAddress ?? '';
-    const wasBlocked = !this.#abuse.isAllowed(address);
-    this.#offenders.set(socket, address);
-    this.#abuse.penalize(address);
-    this.#reject(socket);
-    // Blocking stops only new connections. An attacker could still flood thousands that it opened in advance.
-    if (wasBlocked) for (const other of this.#socketsByAddress.get(address) ?? []) this.#reject(other);
-  }
-
-  #reject(socket: Socket): void {
-    if (!socket.destroyed) this.stats.refusedCount += 1;
-    socket.destroy();
+    return count;
   }
 
   /** Releases a request. Idempotent, because both the response and the socket report its end. */
@@ -227,7 +139,6 @@ export class Connections {
     const caller = this.#parked.get(httpRequest);
     if (caller === undefined) this.#leaveInFlight(httpRequest);
     else this.#unpark(httpRequest, caller);
-    if (pipeline.size === 0 && this.#draining.has(httpRequest.socket)) httpRequest.socket.destroySoon();
   }
 
   #leaveInFlight(httpRequest: HttpRequest): void {
@@ -318,9 +229,4 @@ export class HttpRequest {
     if (this.#isAnswered && this.#response.socket !== null) this.#lateCheckCount += 1;
     return this.#lateCheckCount > checksMax;
   }
-}
-
-/** Identifies a connection. A TLS socket has the same key as the TCP socket beneath it. */
-function peerOf({ remoteAddress = '', remotePort = 0 }: Socket): string {
-  return `${remoteAddress} ${remotePort}`;
 }

@@ -1,5 +1,7 @@
+import { LISTENER_LIMITS, type ListenerLimits } from '../rpc/server/listener.js';
+
 /** The gateway's limits. Exceeding one yields an error status, or closes the connection if none could be delivered. */
-export interface GatewayLimits {
+export interface GatewayLimits extends ListenerLimits {
   /** Size of the request line and headers together. */
   readonly headerBytesMax: number;
   /** Headers per request. */
@@ -20,10 +22,6 @@ export interface GatewayLimits {
   readonly keepAliveMs: number;
   /** A connection is closed after this many requests, so that a load balancer can move its client. */
   readonly requestsPerConnectionMax: number;
-  /** Open connections. A further connection evicts one that has never sent a request, or is closed. */
-  readonly connectionsMax: number;
-  /** Open connections per address. Thousands of clients may share an address, but it cannot take the whole capacity. */
-  readonly connectionsPerAddressMax: number;
   /** Requests being processed or waiting for their response to be read. */
   readonly inFlightMax: number;
   /** Long polls that are waiting. They do not count as in flight, and leave most connections to other requests. */
@@ -32,10 +30,6 @@ export interface GatewayLimits {
   readonly longPollsPerCallerMax: number;
   /** Pipelined requests per connection. Exceeding it closes the connection and penalizes its address. */
   readonly pipelineDepthMax: number;
-  /** How long a new connection is safe from eviction. Its host may be busy opening thousands of others. */
-  readonly evictAfterMs: number;
-  /** Connections that the kernel may queue. After a restart, all clients reconnect at once. */
-  readonly backlog: number;
   /** Requests started per turn of the event loop, which also has to serve gRPC and renew leases. */
   readonly startsPerTurnMax: number;
   /** Default and maximum timeout of a call. */
@@ -45,8 +39,6 @@ export interface GatewayLimits {
   readonly quietMs: number;
   /** The longest wait for that quiet period. It covers three HAProxy health checks, which are 2 s apart. */
   readonly quietWaitMaxMs: number;
-  /** Time for requests in flight to finish when the gateway stops. Then their connections are closed. */
-  readonly drainMs: number;
 }
 
 /** Uids or keys per `nextMany` request. SeqClient accepts more, but JSON responses are large. */
@@ -55,6 +47,9 @@ export const UIDS_PER_BODY_MAX = 1_000;
 export const ROUTES_PER_PAGE_MAX = 1_000;
 
 export const GATEWAY_LIMITS: GatewayLimits = {
+  ...LISTENER_LIMITS,
+  // Every request has a timeout, and even the longest poll may finish.
+  expiryGraceMs: 90_000,
   headerBytesMax: 8 * 1024,
   headerCountMax: 64,
   bodyBytesMax: 64 * 1024,
@@ -65,18 +60,13 @@ export const GATEWAY_LIMITS: GatewayLimits = {
   lateChecksMax: 6,
   keepAliveMs: 75_000,
   requestsPerConnectionMax: 100_000,
-  connectionsMax: 12_288,
-  connectionsPerAddressMax: 8_192,
   inFlightMax: 1_024,
   longPollsMax: 4_096,
   longPollsPerCallerMax: 3_072,
   pipelineDepthMax: 8,
-  evictAfterMs: 1_000,
-  backlog: 4_096,
   startsPerTurnMax: 16,
   timeoutDefaultMs: 5_000,
   timeoutMaxMs: 30_000,
   quietMs: 1_000,
   quietWaitMaxMs: 8_000,
-  drainMs: 2_000,
 };

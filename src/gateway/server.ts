@@ -1,17 +1,17 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import type { AddressInfo, Socket } from 'node:net';
-import type { TLSSocket } from 'node:tls';
+import type { Socket } from 'node:net';
 import { type Clock, every, sleep } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import { FairQueue } from '../base/scheduler.js';
 import type { UnderWay } from '../base/under-way.js';
-import { cannotListen, isLoopback, isWildcard, splitAddress } from '../model/address.js';
+import { isLoopback } from '../model/address.js';
 import { quotaKeyFor } from '../rpc/auth/authenticator.js';
-import { certificateOf, TlsAcceptor } from '../rpc/auth/tls.js';
-import { ConnectionAgeLimiter } from '../rpc/server/connection-age.js';
+import { certificateOf } from '../rpc/auth/tls.js';
+import { Http1Listener } from '../rpc/server/http1.js';
+import type { Listener, PortOptions } from '../rpc/server/listener.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
-import { Connections, HttpRequest, type ConnectionStats } from './connections.js';
+import { Connections, HttpRequest } from './connections.js';
 import type { Backend, Endpoint } from './endpoints.js';
 import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
 import { checkHead, parseBody, readBody, readHead, matchEndpoint } from './request.js';
@@ -28,10 +28,20 @@ export interface GatewayEvent {
   readonly tookMs: number;
 }
 
-export interface GatewayOptions {
-  /** `host:port`; port 0 selects a free port. */
-  readonly address: string;
-  readonly clock: Clock;
+/** Connection counters since the gateway started. */
+interface ConnectionStats {
+  openCount: number;
+  /** Rejected or evicted at a connection limit, closed for pipelining too far, or from a blocked address. */
+  refusedCount: number;
+  /** Did not send a request in time. */
+  lateCount: number;
+  /** Did not read a response. */
+  unreadCount: number;
+  /** Sent invalid HTTP or oversized headers. */
+  brokenCount: number;
+}
+
+export interface GatewayOptions extends PortOptions {
   readonly observe: Observer<GatewayEvent>;
   /** TLS and access control, as on the gRPC ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
@@ -47,53 +57,66 @@ export interface GatewayOptions {
  * rejected, as are malformed requests and those that exceed GatewayLimits.
  */
 export class HttpGateway {
-  /** The bound `host:port`, with the actual port if 0 was requested. */
-  readonly address: string;
-  readonly #server: Server;
-  readonly #handler: RequestHandler;
+  readonly #options: GatewayOptions;
+  readonly #clock: Clock;
+  readonly #limits: GatewayLimits;
+  readonly #listener: Listener;
+  readonly #connections: Connections;
+  readonly #isLocal: boolean;
+  readonly #queue: FairQueue;
+  readonly #faults = { lateCount: 0, unreadCount: 0, brokenCount: 0 };
+  /** Each ends the wait of one long poll. */
+  readonly #waits = new Set<AbortController>();
+  /** `undefined` while the node is starting. */
+  #backend: Backend | undefined;
+  /** `undefined` unless the gateway is draining. */
+  #drainingSinceMs: number | undefined;
+  /** When the last call arrived. Health checks do not count because they never stop. */
+  #lastCallAtMs = Number.NEGATIVE_INFINITY;
+  #isStopping = false;
+  #stopChecks: (() => void) | undefined;
 
-  private constructor(server: Server, handler: RequestHandler, address: string) {
-    this.#server = server;
-    this.#handler = handler;
-    this.address = address;
+  private constructor(options: GatewayOptions) {
+    const limits = { ...GATEWAY_LIMITS, ...options.limits };
+    this.#options = options;
+    this.#clock = options.clock;
+    this.#limits = limits;
+    this.#isLocal = isLoopback(options.address);
+    this.#queue = new FairQueue(options.clock, { tasksPerTurn: limits.startsPerTurnMax });
+    const server = createHttpServer(limits)
+      .on('connection', (socket: Socket) => this.#connections.register(socket))
+      .on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => this.#onClientError(error, socket));
+    this.#listener = new Http1Listener({ ...options, limits }, server, (request, response) => void this.#handle(request, response));
+    this.#connections = new Connections(limits, this.#listener);
   }
 
-  /**
-   * Starts listening, and responds with UNAVAILABLE until serve() is called. Throws INVALID_ARGUMENT if the address is
-   * in use or not local.
-   */
+  /** Starts listening, and responds with UNAVAILABLE until serve() is called. Throws like Listener.listen(). */
   static async start(options: GatewayOptions): Promise<HttpGateway> {
-    const limits = { ...GATEWAY_LIMITS, ...options.limits };
-    const handler = new RequestHandler(options, limits);
-    const server = createHttpServer(handler, limits);
-    const cleanUp = acceptConnections(server, handler.connections, options);
-    const { host } = splitAddress(options.address);
-    await new Promise<void>((resolve, reject) => {
-      server.once('error', (error) => {
-        cleanUp();
-        reject(cannotListen(options.address, error));
-      });
-      server.listen({ ...listenOptions(options.address), backlog: limits.backlog }, resolve);
+    const gateway = new HttpGateway(options);
+    await gateway.#listener.listen();
+    gateway.#stopChecks = every(options.clock, gateway.#limits.lateCheckEveryMs, () => {
+      gateway.#faults.unreadCount += gateway.#connections.closeUnread();
     });
-    // An accept error, such as too many open files, must not crash the server.
-    server.on('error', () => (handler.connections.stats.refusedCount += 1));
-    const stopChecks = every(options.clock, limits.lateCheckEveryMs, () => handler.connections.closeUnread());
-    server.once('close', stopChecks).once('close', cleanUp);
-    return new HttpGateway(server, handler, `${host}:${(server.address() as AddressInfo).port}`);
+    return gateway;
+  }
+
+  /** The bound `host:port`, with the actual port if 0 was requested. */
+  get address(): string {
+    return this.#listener.address;
+  }
+
+  get stats(): Readonly<ConnectionStats> {
+    const { openCount, refusedCount, faultyCount } = this.#listener.stats;
+    return { openCount, refusedCount: refusedCount + faultyCount, ...this.#faults };
+  }
+
+  get underWay(): UnderWay {
+    return { ...this.#connections.underWay, queuedRequests: this.#queue.waitingCount, waits: this.#waits.size };
   }
 
   /** Starts serving requests from `backend`. */
   serve(backend: Backend): void {
-    this.#handler.backend = backend;
-  }
-
-  /** A live view of the connection counters. */
-  get stats(): Readonly<ConnectionStats> {
-    return this.#handler.connections.stats;
-  }
-
-  get underWay(): UnderWay {
-    return this.#handler.underWay;
+    this.#backend = backend;
   }
 
   /**
@@ -101,92 +124,42 @@ export class HttpGateway {
    * so that the client can reconnect to another gateway.
    */
   drain(): void {
-    this.#handler.drain();
+    this.#drainingSinceMs ??= this.#clock.nowMs();
   }
 
   /** Waits for load balancers to notice the drain: until calls stop, or at most `quietWaitMaxMs` after drain(). */
-  untilQuiet(): Promise<void> {
-    return this.#handler.untilQuiet();
+  async untilQuiet(): Promise<void> {
+    const { quietMs, quietWaitMaxMs } = this.#limits;
+    const latestMs = (this.#drainingSinceMs ?? this.#clock.nowMs()) + quietWaitMaxMs;
+    for (;;) {
+      const leftMs = Math.min(this.#lastCallAtMs + quietMs, latestMs) - this.#clock.nowMs();
+      if (leftMs <= 0) return;
+      await sleep(this.#clock, leftMs);
+    }
   }
 
   /** Stops accepting connections and gives requests in flight `drainMs` to finish. Resolves when the port is free. */
   async stop(): Promise<void> {
     this.drain();
-    this.#handler.endLongPolls();
-    const closed = new Promise<void>((resolve) => {
-      this.#server.close(() => resolve());
-    });
-    this.#server.closeIdleConnections();
-    const { clock, limits } = this.#handler;
-    const cancel = clock.after(limits.drainMs, () => this.#handler.connections.closeAll());
-    await closed;
-    cancel();
-  }
-}
-
-/** Admits, authenticates, parses and answers requests. */
-class RequestHandler {
-  readonly connections: Connections;
-  readonly clock: Clock;
-  readonly limits: GatewayLimits;
-  /** `undefined` while the node is starting. */
-  backend: Backend | undefined;
-  /** `undefined` unless the gateway is draining. */
-  #drainingSinceMs: number | undefined;
-  /** When the last call arrived. Health checks do not count because they never stop. */
-  #lastCallAtMs = Number.NEGATIVE_INFINITY;
-  readonly #options: GatewayOptions;
-  readonly #isLocal: boolean;
-  readonly #queue: FairQueue;
-  /** Each ends the wait of one long poll. */
-  readonly #waits = new Set<AbortController>();
-  #isStopping = false;
-
-  constructor(options: GatewayOptions, limits: GatewayLimits) {
-    this.#options = options;
-    this.#isLocal = isLoopback(options.address);
-    this.clock = options.clock;
-    this.limits = limits;
-    this.connections = new Connections(limits, options.clock);
-    this.#queue = new FairQueue(options.clock, { tasksPerTurn: limits.startsPerTurnMax });
-  }
-
-  get underWay(): UnderWay {
-    return { ...this.connections.underWay, queuedRequests: this.#queue.waitingCount, waits: this.#waits.size };
+    // Long polls answer at once from now on, so that stopping cuts none of them off.
+    this.#isStopping = true;
+    for (const wait of this.#waits) wait.abort();
+    await this.#listener.close();
+    this.#stopChecks?.();
   }
 
   /** Never rejects. */
-  async serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (request.socket.destroyed) return this.connections.discard(request.socket);
-    const httpRequest = new HttpRequest(request, response, this.clock.nowMs());
-    const isQueued = this.connections.begin(httpRequest);
+  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    if (request.socket.destroyed) return this.#connections.discard(request.socket);
+    const httpRequest = new HttpRequest(request, response, this.#clock.nowMs());
+    const isQueued = this.#connections.begin(httpRequest);
     if (isQueued === undefined) return;
     // Addresses are served round-robin, so that a burst from one does not starve the others.
     if (isQueued && !this.#queue.tryStart()) await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
-    const isAdmitted = isQueued && this.connections.start(httpRequest);
+    const isAdmitted = isQueued && this.#connections.start(httpRequest);
     const answer = isAdmitted ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
     httpRequest.answer(answer, this.#drainingSinceMs !== undefined || !isAdmitted);
-    this.#options.observe({ type: 'requestAnswered', status: answer.status, tookMs: this.clock.nowMs() - httpRequest.startedMs });
-  }
-
-  drain(): void {
-    this.#drainingSinceMs ??= this.clock.nowMs();
-  }
-
-  /** Makes long polls answer at once from now on, so that stopping cuts none of them off. */
-  endLongPolls(): void {
-    this.#isStopping = true;
-    for (const wait of this.#waits) wait.abort();
-  }
-
-  async untilQuiet(): Promise<void> {
-    const { quietMs, quietWaitMaxMs } = this.limits;
-    const latestMs = (this.#drainingSinceMs ?? this.clock.nowMs()) + quietWaitMaxMs;
-    for (;;) {
-      const leftMs = Math.min(this.#lastCallAtMs + quietMs, latestMs) - this.clock.nowMs();
-      if (leftMs <= 0) return;
-      await sleep(this.clock, leftMs);
-    }
+    this.#options.observe({ type: 'requestAnswered', status: answer.status, tookMs: this.#clock.nowMs() - httpRequest.startedMs });
   }
 
   async #responseFor(httpRequest: HttpRequest): Promise<HttpResponse> {
@@ -200,12 +173,12 @@ class RequestHandler {
 
   async #bodyFor(httpRequest: HttpRequest): Promise<object> {
     const { request } = httpRequest;
-    checkHead(request, this.limits);
+    checkHead(request, this.#limits);
     const { endpoint, path } = matchEndpoint(request, this.#isLocal);
     if (endpoint.isCall) this.#lastCallAtMs = httpRequest.startedMs;
     const quotaKey = this.#authorize(endpoint, request);
-    const { query, timeoutMs } = readHead(request, endpoint, this.limits);
-    const body = parseBody(await readBody(request, this.limits.bodyBytesMax, () => httpRequest.sendContinue()), request.headers);
+    const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
+    const body = parseBody(await readBody(request, this.#limits.bodyBytesMax, () => httpRequest.sendContinue()), request.headers);
     return endpoint.answer(
       { path, query, body },
       {
@@ -220,7 +193,7 @@ class RequestHandler {
 
   async #longPoll<Result>(httpRequest: HttpRequest, caller: string, wait: (signal: AbortSignal) => Promise<Result>): Promise<Result | undefined> {
     if (this.#isStopping) return undefined;
-    this.connections.park(httpRequest, caller);
+    this.#connections.park(httpRequest, caller);
     const ending = new AbortController();
     httpRequest.signal.addEventListener('abort', () => ending.abort(), { once: true });
     this.#waits.add(ending);
@@ -242,7 +215,7 @@ class RequestHandler {
   }
 
   #limitsOf({ signal, startedMs }: HttpRequest, totalMs: number): { readonly timeoutMs: number; readonly signal: AbortSignal } {
-    const timeoutMs = Math.ceil(totalMs - (this.clock.nowMs() - startedMs));
+    const timeoutMs = Math.ceil(totalMs - (this.#clock.nowMs() - startedMs));
     if (timeoutMs >= 1) return { timeoutMs, signal };
     throw new SeqError('TIMEOUT', `the request took longer to arrive than the ${totalMs}ms timeout`, { definite: true });
   }
@@ -254,81 +227,32 @@ class RequestHandler {
   }
 
   #requireBackend(): Backend {
-    if (this.backend !== undefined) return this.backend;
+    if (this.#backend !== undefined) return this.#backend;
     throw new SeqError('UNAVAILABLE', 'this node is starting and has no lease yet', { definite: true, retryAfterMs: STARTING_RETRY_AFTER_MS });
   }
 
   /** Handles a request that Node could not parse or that did not arrive in time. */
-  onClientError(error: NodeJS.ErrnoException, socket: Socket): void {
-    if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT') this.connections.stats.lateCount += 1;
+  #onClientError(error: NodeJS.ErrnoException, socket: Socket): void {
+    if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT') this.#faults.lateCount += 1;
     // Only parser errors count. A connection reset is not a protocol violation.
-    else if (error.code?.startsWith('HPE_') === true) this.connections.stats.brokenCount += 1;
-    if (!socket.writable || this.connections.isAnswering(socket)) return void socket.destroy();
-    socket.end(serializeResponse(clientErrorResponse(error, this.limits)), () => socket.destroy());
+    else if (error.code?.startsWith('HPE_') === true) this.#faults.brokenCount += 1;
+    if (!socket.writable || this.#connections.isAnswering(socket)) return void socket.destroy();
+    socket.end(serializeResponse(clientErrorResponse(error, this.#limits)), () => socket.destroy());
   }
 }
 
-function createHttpServer(handler: RequestHandler, limits: GatewayLimits): Server {
-  const server = createServer(
-    {
-      maxHeaderSize: limits.headerBytesMax,
-      headersTimeout: limits.headersMaxMs,
-      requestTimeout: limits.requestMaxMs,
-      connectionsCheckingInterval: limits.lateCheckEveryMs,
-      keepAliveTimeout: limits.keepAliveMs,
-      noDelay: true,
-      // checkHead() does this check, because Node's own rejection has no explanation.
-      requireHostHeader: false,
-    },
-    (request, response) => void handler.serve(request, response),
-  );
-  // Without these listeners, Node would accept any body or reject the request without an explanation.
-  for (const event of ['checkContinue', 'checkExpectation'])
-    server.on(event, (request: IncomingMessage, response: ServerResponse) => void handler.serve(request, response));
-  // Node silently drops headers above its limit, even content-length. checkHead() enforces the limit instead.
-  server.maxHeadersCount = 0;
-  server.maxRequestsPerSocket = limits.requestsPerConnectionMax;
-  server.on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => handler.onClientError(error, socket));
-  return server;
-}
-
-function listenOptions(address: string): { readonly host?: string; readonly port: number } {
-  const { host, port } = splitAddress(address);
-  // Node listens on all interfaces if the host is omitted, and expects IPv6 hosts without brackets.
-  return isWildcard(address) && host === '*' ? { port } : { host: host.replace(/^\[(.*)\]$/, '$1'), port };
-}
-
-/**
- * Applies the connection limits and the TLS handshake before a socket reaches the HTTP server. An invalid client
- * certificate is rejected. A client without one is accepted, so that it can present a token or receive a 401. A
- * connection is closed when its certificates expire, or after a day. Returns a function that cleans up.
- */
-function acceptConnections(server: Server, connections: Connections, { clock, security }: GatewayOptions): () => void {
-  // Node's own listeners attach the HTTP parser to a socket.
-  const listeners = server.listeners('connection');
-  server.removeAllListeners('connection');
-  const ageLimiter = new ConnectionAgeLimiter({ clock, identity: security?.identity, end: (socket: Socket) => connections.drain(socket) });
-  const admit = (socket: Socket): void => {
-    ageLimiter.watch(socket, socket);
-    connections.register(socket);
-    for (const listener of listeners) listener.call(server, socket);
-  };
-  const acceptor = security && createTlsAcceptor(security, admit);
-  server.on('connection', (socket: Socket) => {
-    if (!connections.admit(socket)) return;
-    if (acceptor === undefined) return admit(socket);
-    // Without a listener, a reset during the TLS handshake would crash the process.
-    socket.on('error', () => socket.destroy());
-    acceptor.accept(socket);
+function createHttpServer(limits: GatewayLimits): Server {
+  const server = createServer({
+    maxHeaderSize: limits.headerBytesMax,
+    headersTimeout: limits.headersMaxMs,
+    requestTimeout: limits.requestMaxMs,
+    connectionsCheckingInterval: limits.lateCheckEveryMs,
+    keepAliveTimeout: limits.keepAliveMs,
+    // checkHead() does this check, because Node's own rejection has no explanation.
+    requireHostHeader: false,
   });
-  return () => {
-    acceptor?.close();
-    ageLimiter.close();
-  };
-}
-
-function createTlsAcceptor({ identity, onRefused = () => undefined }: ServerSecurity, admit: (socket: TLSSocket) => void): TlsAcceptor {
-  return new TlsAcceptor({ identity, onRefused, admit, isCertificateRequired: false, protocols: ['http/1.1'] });
+  server.maxRequestsPerSocket = limits.requestsPerConnectionMax;
+  return server;
 }
 
 function overloadedError(): SeqError {

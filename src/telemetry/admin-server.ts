@@ -1,14 +1,12 @@
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import { createServer as createSecureServer, type Server as SecureServer } from 'node:https';
-import type { AddressInfo } from 'node:net';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { Readable } from 'node:stream';
-import type { TLSSocket } from 'node:tls';
 import { Canceller } from '../base/cancellation.js';
 import { optional, SeqError } from '../base/errors.js';
 import { methodOf, targetOf } from '../base/request-target.js';
-import { cannotListen, isWildcard, splitAddress } from '../model/address.js';
 import { authorizeRead, type Principal } from '../rpc/auth/access.js';
-import { certificateOf, refusalOf, tlsOptionsOf } from '../rpc/auth/tls.js';
+import { certificateOf } from '../rpc/auth/tls.js';
+import { Http1Listener } from '../rpc/server/http1.js';
+import type { Listener, PortOptions } from '../rpc/server/listener.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import { DebugHandler, type DebugOptions } from './debug-handler.js';
 
@@ -18,9 +16,9 @@ const REQUEST_TIMEOUT_MS = 5_000;
 const TIMEOUT_CHECK_EVERY_MS = 1_000;
 /** How long an idle connection stays open. Keeping it between scrapes is not worthwhile. */
 const KEEP_ALIVE_MS = 5_000;
-/** Further connections are closed without a response. Scrapers and probes need only a few. */
-const CONNECTIONS_MAX = 64;
-/** After this many requests a client must reconnect, which checks its certificate again. */
+/** No single address can take all connections and make a probe fail. A running profile must not delay a stop. */
+const LIMITS = { connectionsMax: 512, connectionsPerAddressMax: 256, drainMs: 200 };
+/** After this many requests a client must reconnect. */
 const REQUESTS_PER_CONNECTION_MAX = 100;
 
 const TEXT = 'text/plain; charset=utf-8';
@@ -39,9 +37,7 @@ export interface ConsolePort {
   answer(request: IncomingMessage, identify: Identify | undefined): Promise<AdminResponse>;
 }
 
-export interface AdminServerOptions {
-  /** `host:port`; port 0 takes a free one. */
-  readonly address: string;
+export interface AdminServerOptions extends PortOptions {
   /** Rendered for each scrape. Concurrent scrapes share one rendering. */
   readonly metrics: { readonly contentType: string; render(): Promise<string> };
   readonly checks: readonly Check[];
@@ -57,7 +53,7 @@ export interface AdminServerOptions {
   readonly security?: ServerSecurity | undefined;
 }
 
-type ListenerOptions = Pick<AdminServerOptions, 'address' | 'onBug' | 'security'>;
+type ListenerOptions = PortOptions & Pick<AdminServerOptions, 'onBug'>;
 type Dispatch = (request: IncomingMessage, response: ServerResponse) => Promise<AdminResponse>;
 
 export interface AdminResponse {
@@ -74,16 +70,13 @@ export interface AdminResponse {
  * ?verbose lists them), the console and the /debug endpoints of DebugHandler.
  */
 export class AdminServer {
-  /** The bound `host:port`, with the actual port if 0 was requested. */
-  readonly address: string;
-  readonly #server: Server;
+  readonly #listener: Listener;
 
-  private constructor(server: Server, address: string) {
-    this.#server = server;
-    this.address = address;
+  private constructor(listener: Listener) {
+    this.#listener = listener;
   }
 
-  /** Binds and serves. Throws if the address is in use or does not belong to this machine (see cannotListen). */
+  /** Binds and serves. Throws like Listener.listen(). */
   static start(options: AdminServerOptions): Promise<AdminServer> {
     const handler = new RequestHandler(options);
     return AdminServer.#listen(options, (request, response) => handler.dispatch(request, response));
@@ -95,35 +88,27 @@ export class AdminServer {
   }
 
   static async #listen(options: ListenerOptions, dispatch: Dispatch): Promise<AdminServer> {
-    const limits = {
+    const server = createServer({
       requestTimeout: REQUEST_TIMEOUT_MS,
       headersTimeout: REQUEST_TIMEOUT_MS,
       connectionsCheckingInterval: TIMEOUT_CHECK_EVERY_MS,
       keepAliveTimeout: KEEP_ALIVE_MS,
-    };
-    const onRequest = (request: IncomingMessage, response: ServerResponse): void => void respond(response, dispatch(request, response), options);
-    const { security } = options;
-    const server = security === undefined ? createServer(limits, onRequest) : secureServer(security, limits, onRequest);
-    server.maxConnections = CONNECTIONS_MAX;
-    // No limit on the count, because Node would silently drop the excess headers. Their total size is still limited.
-    server.maxHeadersCount = 0;
-    server.maxRequestsPerSocket = REQUESTS_PER_CONNECTION_MAX;
-    const { host } = splitAddress(options.address);
-    await new Promise<void>((resolve, reject) => {
-      server.once('error', (error) => reject(cannotListen(options.address, error)));
-      server.listen(listenOptions(options.address), resolve);
     });
-    // A failed accept affects only that client. Without a listener, the error would crash the process.
-    server.on('error', () => undefined);
-    return new AdminServer(server, `${host}:${(server.address() as AddressInfo).port}`);
+    server.maxRequestsPerSocket = REQUESTS_PER_CONNECTION_MAX;
+    const handle = (request: IncomingMessage, response: ServerResponse): void => void respond(response, dispatch(request, response), options);
+    const listener = new Http1Listener({ ...options, limits: { ...LIMITS, ...options.limits } }, server, handle);
+    await listener.listen();
+    return new AdminServer(listener);
   }
 
-  /** Closes open connections immediately, since scrapers retry. Resolves when the port is free. */
-  async close(): Promise<void> {
-    await new Promise<void>((resolve) => {
-      this.#server.close(() => resolve());
-      this.#server.closeAllConnections();
-    });
+  /** The bound `host:port`, with the actual port if 0 was requested. */
+  get address(): string {
+    return this.#listener.address;
+  }
+
+  /** Drains the connections. Resolves when the port is free. */
+  close(): Promise<void> {
+    return this.#listener.close();
   }
 }
 
@@ -234,33 +219,7 @@ function pipe(body: Readable, response: ServerResponse): void {
   body.pipe(response);
 }
 
-function secureServer(
-  security: ServerSecurity,
-  limits: object,
-  onRequest: (request: IncomingMessage, response: ServerResponse) => void,
-): SecureServer {
-  const { identity, onRefused = () => undefined } = security;
-  const protocols = ['http/1.1'];
-  const server = createSecureServer({ ...limits, ...tlsOptionsOf(identity, protocols) }, onRequest);
-  server.on('secureConnection', (socket: TLSSocket) => {
-    const why = refusalOf(socket, false);
-    if (why === undefined) return;
-    onRefused(why);
-    socket.destroy();
-  });
-  server.on('tlsClientError', (error: Error & { readonly code?: string }) => onRefused(error.code ?? error.message));
-  const unsubscribe = identity.onReplaced(() => server.setSecureContext(tlsOptionsOf(identity, protocols)));
-  server.once('close', unsubscribe);
-  return server;
-}
-
 /** The server never reads a request body, so a connection that sent one cannot be reused. */
 function hasBody({ headers }: IncomingMessage): boolean {
   return headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0';
-}
-
-function listenOptions(address: string): { readonly host?: string; readonly port: number } {
-  const { host, port } = splitAddress(address);
-  // Node listens on all addresses ('*') if the host is omitted, and expects IPv6 hosts without brackets.
-  return isWildcard(address) && host === '*' ? { port } : { host: host.replace(/^\[(.*)\]$/, '$1'), port };
 }

@@ -148,6 +148,7 @@ describe('the console in a browser', function () {
     const monitor = new Monitor(clock, async () => sample);
     const server = await AdminServer.startConsole({
       address: '127.0.0.1:0',
+      clock,
       console: new ConsoleHandler({ overview: () => monitor.overview() }),
       onBug: fail,
     });

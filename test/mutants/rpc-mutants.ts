@@ -142,6 +142,27 @@ export const RPC_MUTANTS: readonly Mutant[] = [
     to: 'if (former !== undefined)',
     test: ['rpc/auth/tls.test.ts', 'when a root is taken away, and not when one is added'],
   }),
+  mutant('handshake-outlives-root', {
+    rule: 'a handshake that began under a removed CA is not completed',
+    file: 'rpc/server/listener.ts',
+    from: 'this.#ages.watch(connection, socket); this.stats.openCount += 1;',
+    to: 'this.stats.openCount += 1;',
+    test: ['rpc/server/listener.test.ts', 'handshake is unfinished when a CA is removed'],
+  }),
+  mutant('caller-certificate-not-watched', {
+    rule: 'every port closes a connection when the certificate of its caller expires',
+    file: 'rpc/server/listener.ts',
+    from: 'this.#ages.watch(connection, socket); this.#serve(connection, socket);',
+    to: 'this.#serve(connection, socket);',
+    test: ['rpc/server/listener.test.ts', "admin port closes a connection when the caller's certificate expires"],
+  }),
+  mutant('expired-connection-never-destroyed', {
+    rule: 'a stuck request does not keep an expired connection open',
+    file: 'rpc/server/listener.ts',
+    from: 'expiryGraceMs, () => destroy(connection)',
+    to: 'expiryGraceMs, () => undefined',
+    test: ['rpc/server/listener.test.ts', 'gRPC port lets a request finish on an expired connection'],
+  }),
   mutant('sockets-of-silent-processes-kept', {
     rule: 'a connection that was given up while it connected leaves no socket open',
     file: 'rpc/server/grpc-internals.ts',

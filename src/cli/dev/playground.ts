@@ -70,7 +70,7 @@ export async function openPlayground({ port, endpoints, geometry, supervisor, cl
     ['pause', (query) => childOf(supervisor, query).pause()],
     ['resume', (query) => childOf(supervisor, query).resume()],
   ]);
-  const server = await AdminServer.startConsole({ address: `127.0.0.1:${port}`, console: new ConsoleHandler({ overview, acts }), onBug });
+  const server = await AdminServer.startConsole({ address: `127.0.0.1:${port}`, clock, console: new ConsoleHandler({ overview, acts }), onBug });
   return {
     url: `http://${server.address}${CONSOLE_PATH}`,
     close: async () => {

@@ -8,7 +8,8 @@ import { invalidMaterial, type TlsMaterial, usableMaterial, type UsableMaterial 
 /** Every current client supports TLS 1.2. TLS 1.3 is used whenever both sides support it. */
 const TLS_MIN_VERSION = 'TLSv1.2';
 
-const HANDSHAKE_MAX_MS = 5_000;
+/** A busy client may need seconds for each step of the handshake. */
+const HANDSHAKE_MAX_MS = 10_000;
 
 /**
  * The certificate and trusted roots of a node or client. They can be replaced at runtime: new connections use the new
@@ -81,7 +82,7 @@ export interface TlsAcceptorOptions {
   /** Receives a connection after the handshake and the certificate check. */
   readonly admit: (socket: TLSSocket) => void;
   /** Called for a rejected connection, with OpenSSL's error code. */
-  readonly onRefused: (reason: string) => void;
+  readonly onRefused?: ((reason: string) => void) | undefined;
 }
 
 /** Terminates TLS for a plaintext server. It does not listen itself; connections are passed to it. */
@@ -95,7 +96,7 @@ export class TlsAcceptor {
     this.#options = options;
     this.#server = createServer(tlsOptionsOf(identity, protocols), (socket) => this.#onSecure(socket));
     this.#server.on('tlsClientError', (error: Error & { readonly code?: string }, socket) => {
-      options.onRefused(error.code ?? error.message);
+      options.onRefused?.(error.code ?? error.message);
       socket.destroy();
     });
     this.#unsubscribe = identity.onReplaced(() => this.#server.setSecureContext(tlsOptionsOf(identity, protocols)));
@@ -115,16 +116,13 @@ export class TlsAcceptor {
     socket.on('error', () => socket.destroy());
     const reason = refusalOf(socket, this.#options.isCertificateRequired);
     if (reason === undefined) return this.#options.admit(socket);
-    this.#options.onRefused(reason);
+    this.#options.onRefused?.(reason);
     socket.destroy();
   }
 }
 
-/**
- * The options shared by all TLS servers. Session tickets are disabled because a resumed session could outlive its
- * certificate.
- */
-export function tlsOptionsOf(identity: TlsIdentity, protocols: readonly string[]) {
+/** Session tickets are disabled because a resumed session could outlive its certificate. */
+function tlsOptionsOf(identity: TlsIdentity, protocols: readonly string[]) {
   return {
     ...identity.material,
     minVersion: TLS_MIN_VERSION,
@@ -146,7 +144,7 @@ export function certificateOf(socket: Socket): PeerCertificate | undefined {
  * Returns the reason to reject a TLS connection, or `undefined` to accept it. Also caches the peer's certificate on the
  * socket, so that calls share one object instead of copying it.
  */
-export function refusalOf(socket: TLSSocket, isCertificateRequired: boolean): string | undefined {
+function refusalOf(socket: TLSSocket, isCertificateRequired: boolean): string | undefined {
   const certificate: Partial<PeerCertificate> = socket.getPeerCertificate();
   socket.getPeerCertificate = (() => certificate) as TLSSocket['getPeerCertificate'];
   if (socket.authorized) return undefined;

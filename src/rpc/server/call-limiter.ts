@@ -15,7 +15,7 @@ import type { Authenticator, CallerContext } from '../auth/authenticator.js';
 import { MessageReader, ReceiveBudget } from '../message-reader.js';
 import { offerRawCall } from '../message-stream.js';
 import { errorToWire } from '../status.js';
-import type { PeerAddress } from './connection-limiter.js';
+import type { PeerAddress } from './listener.js';
 import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
 

@@ -1,5 +1,4 @@
 import { X509Certificate } from 'node:crypto';
-import { constants, type ServerHttp2Session } from 'node:http2';
 import type { Socket } from 'node:net';
 import { type Clock, every, wallMsOf } from '../../base/clock.js';
 import { certificateOf, type TlsIdentity } from '../auth/tls.js';
@@ -11,11 +10,6 @@ const JITTER_MS = MAX_CONNECTION_AGE_MS / 10;
 const PORT_COUNT = 65_536;
 /** The interval between expiry checks, and therefore the longest that a connection outlives its expiry. */
 export const EXPIRY_CHECK_EVERY_MS = 10_000;
-/** How long new calls are still accepted after GOAWAY, which needs time to reach the client. */
-export const GOAWAY_DELIVERY_MS = 500;
-/** How long calls in flight may continue after GOAWAY before the connection is destroyed. */
-export const MAX_CONNECTION_AGE_GRACE_MS = 2_000;
-const LAST_STREAM_MAX = 2 ** 31 - 1;
 
 export interface ConnectionAgeOptions<Connection> {
   readonly clock: Clock;
@@ -34,36 +28,41 @@ interface Expiry {
 
 /**
  * Closes a connection when either certificate expires, when a CA is removed, or after a day. TLS checks certificates
- * only during the handshake, and a connection with streams could otherwise last for months. `Connection` is a socket or
- * the session on it.
+ * only during the handshake, and a connection with streams could otherwise last for months.
  */
-export class ConnectionAgeLimiter<Connection extends { once(event: 'close', handle: () => void): unknown }> {
+export class ConnectionAgeLimiter<Connection> {
   readonly #options: ConnectionAgeOptions<Connection>;
   readonly #expiries = new Map<Connection, Expiry>();
-  readonly #stop: (() => void)[];
-  #ownValidUntilMs: number;
-  #roots: ReadonlySet<string>;
+  readonly #stop: (() => void)[] = [];
+  #ownValidUntilMs = Number.POSITIVE_INFINITY;
+  #roots: ReadonlySet<string> = new Set();
 
   constructor(options: ConnectionAgeOptions<Connection>) {
-    const { clock, identity } = options;
     this.#options = options;
-    this.#ownValidUntilMs = validUntilMsOf(identity);
-    this.#roots = rootsOf(identity);
-    this.#stop = [every(clock, EXPIRY_CHECK_EVERY_MS, () => this.#closeExpired())];
-    if (identity !== undefined) this.#stop.push(identity.onReplaced(() => this.#onReplaced(identity)));
   }
 
-  /** Starts tracking a connection. The certificate of its `socket`, if any, must already be verified. */
+  start(): void {
+    const { clock, identity } = this.#options;
+    this.#stop.push(every(clock, EXPIRY_CHECK_EVERY_MS, () => this.#closeExpired()));
+    if (identity === undefined) return;
+    this.#onReplaced(identity);
+    this.#stop.push(identity.onReplaced(() => this.#onReplaced(identity)));
+  }
+
+  /** Sets the expiry of a connection. Call it again with the TLS socket, once the handshake has verified its certificate. */
   watch(connection: Connection, socket: Socket): void {
     const validTo = certificateOf(socket)?.valid_to;
     const validUntilMs = Math.min(this.#ownValidUntilMs, validTo === undefined ? Number.POSITIVE_INFINITY : wallMsOf(validTo));
     const earlierMs = (JITTER_MS * (socket.remotePort ?? 0)) / PORT_COUNT;
     this.#expiries.set(connection, { validUntilMs, maxAgeAtMs: this.#options.clock.nowMs() + MAX_CONNECTION_AGE_MS - earlierMs });
-    connection.once('close', () => this.#expiries.delete(connection));
+  }
+
+  forget(connection: Connection): void {
+    this.#expiries.delete(connection);
   }
 
   close(): void {
-    for (const stop of this.#stop) stop();
+    for (const stop of this.#stop.splice(0)) stop();
   }
 
   #closeExpired(): void {
@@ -91,21 +90,12 @@ export class ConnectionAgeLimiter<Connection extends { once(event: 'close', hand
   }
 }
 
-/** Closes a gRPC connection gracefully, letting calls in flight finish. */
-export function sendGoAway(session: ServerHttp2Session, clock: Clock): void {
-  // close() rejects new calls and waits for the open ones.
-  const cancels = [clock.after(GOAWAY_DELIVERY_MS, () => session.close()), clock.after(MAX_CONNECTION_AGE_GRACE_MS, () => session.destroy())];
-  session.once('close', () => cancels.forEach((cancel) => cancel()));
-  // With the highest stream id (RFC 9113, 6.8), calls sent before the client receives GOAWAY are still served.
-  session.goaway(constants.NGHTTP2_NO_ERROR, LAST_STREAM_MAX);
-}
-
-function validUntilMsOf(identity: TlsIdentity | undefined): number {
-  const cert = identity?.material.cert;
+function validUntilMsOf(identity: TlsIdentity): number {
+  const cert = identity.material.cert;
   return cert === undefined ? Number.POSITIVE_INFINITY : wallMsOf(new X509Certificate(cert).validTo);
 }
 
-function rootsOf(identity: TlsIdentity | undefined): ReadonlySet<string> {
-  const ca = identity?.material.ca ?? '';
+function rootsOf(identity: TlsIdentity): ReadonlySet<string> {
+  const ca = identity.material.ca;
   return new Set(ca.replaceAll(/\s/g, '').match(/-----BEGINCERTIFICATE-----[^-]*/g) ?? []);
 }

@@ -4,7 +4,7 @@ import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
 import { FAULTS_MAX } from './abuse-tracker.js';
 import type { CallLimiter } from './call-limiter.js';
-import type { PeerAddress } from './connection-limiter.js';
+import { type PeerAddress, peerOf } from './listener.js';
 import { http2ServersOf, noteStream } from './grpc-internals.js';
 import type { Service } from './service.js';
 import { timeoutMsOf, UnaryFastPath } from './unary.js';
@@ -42,7 +42,7 @@ export interface LayerOptions {
   /** Records `count` protocol violations by a peer; the default is 1. */
   readonly penalize: (peer: PeerAddress, count?: number) => void;
   /** Called for each new HTTP/2 session. */
-  readonly onSession: (session: ServerHttp2Session, peer: PeerAddress) => void;
+  readonly onSession: (session: ServerHttp2Session) => void;
 }
 
 /**
@@ -62,9 +62,8 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
     // AbuseTracker counts the resulting faults.
     http2.updateSettings({ maxHeaderListSize: HEADERS_MAX_BYTES });
     http2.on('session', (session) => {
-      const { remoteAddress, remotePort } = session.socket;
-      const peer = { remoteAddress, remotePort };
-      onSession(session, peer);
+      const peer = peerOf(session.socket);
+      onSession(session);
       unary.opened(session, peer);
       watchStreamResets(session, () => penalize(peer));
       watchProtocolErrors(session, () => penalize(peer, PROTOCOL_ERROR_FAULTS));
@@ -103,11 +102,11 @@ export function guardStreams(server: Http2Server, { clock, queue, tryServe, onSt
     if (queue.waitingCount >= CALLS_WAITING_MAX) return refuse(stream, constants.NGHTTP2_REFUSED_STREAM);
     // The stream may fail while it is queued and has no other listener.
     stream.on('error', () => undefined);
-    const { remoteAddress, remotePort } = stream.session?.socket ?? {};
+    const peer = peerOf(stream.session?.socket ?? {});
     queue.enqueue(() => {
-      if (isReset(stream)) onStreamReset({ remoteAddress, remotePort });
+      if (isReset(stream)) onStreamReset(peer);
       else begin(stream, headers, rest);
-    }, remoteAddress ?? '');
+    }, peer.remoteAddress ?? '');
   });
 }
 

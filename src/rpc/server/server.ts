@@ -1,21 +1,21 @@
 import type { ServerHttp2Session } from 'node:http2';
 import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
 import { Server, ServerCredentials, type ServerOptions } from '@grpc/grpc-js';
-import type { Clock } from '../../base/clock.js';
+import { nextTurn } from '../../base/clock.js';
 import type { Observer } from '../../base/observer.js';
+import { FairQueue } from '../../base/scheduler.js';
 import type { UnderWay } from '../../base/under-way.js';
-import { splitAddress } from '../../model/address.js';
 import type { AuditEvent } from '../auth/audit.js';
 import type { Authenticator } from '../auth/authenticator.js';
-import { TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
 import { RESPONSE_BYTES_MAX } from '../limits.js';
-import { AbuseTracker } from './abuse-tracker.js';
 import { CallLimiter } from './call-limiter.js';
-import { ConnectionAgeLimiter, MAX_CONNECTION_AGE_GRACE_MS, MAX_CONNECTION_AGE_MS, sendGoAway } from './connection-age.js';
-import { ConnectionLimiter, type ConnectionStats } from './connection-limiter.js';
+import { MAX_CONNECTION_AGE_MS } from './connection-age.js';
 import { hasInternals } from './grpc-internals.js';
 import { installHttp2Layer } from './http2-layer.js';
+import { Listener, LISTENER_LIMITS, type ListenerSecurity, type ListenerStats, peerOf, type PortOptions, type Served } from './listener.js';
 import { type CallStats, type MethodCounts, sumMethods } from './method-stats.js';
+import { awaitPreface } from './preface.js';
 import type { Service } from './service.js';
 
 /** The default for `maxRequestBytes`. */
@@ -41,25 +41,23 @@ const SERVER_OPTIONS: ServerOptions = {
  */
 const FALLBACK_OPTIONS: ServerOptions = {
   'grpc.max_connection_age_ms': 0.8 * MAX_CONNECTION_AGE_MS,
-  'grpc.max_connection_age_grace_ms': MAX_CONNECTION_AGE_GRACE_MS,
+  'grpc.max_connection_age_grace_ms': LISTENER_LIMITS.expiryGraceMs,
 };
 
-/** How long open calls may continue after close() before they are cancelled. */
-const CLOSE_GRACE_MS = 2_000;
+/**
+ * This many connections per address get the full limit of concurrent calls. Later ones get REDUCED_CALLS_MAX, and their
+ * clients queue the rest. Otherwise a hundred connections could start, and later end, ten thousand calls at once.
+ */
+export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
+export const REDUCED_CALLS_MAX = 10;
 
 /** How a server authenticates its callers. */
-export interface ServerSecurity {
-  readonly identity: TlsIdentity;
-  readonly isCertificateRequired: boolean;
+export interface ServerSecurity extends ListenerSecurity {
   readonly authenticator: Authenticator;
-  /** Called with the reason when a handshake is rejected. */
-  readonly onRefused?: ((reason: string) => void) | undefined;
 }
 
-export interface ServeOptions {
-  readonly address: string;
+export interface ServeOptions extends PortOptions {
   readonly services: readonly Service[];
-  readonly clock: Clock;
   /** The largest accepted message. Defaults to REQUEST_BYTES_MAX. */
   readonly maxRequestBytes?: number;
   /** `undefined` for plaintext without access control. */
@@ -82,6 +80,13 @@ export interface RpcServer {
   cut(): void;
 }
 
+interface ConnectionStats extends ListenerStats {
+  /** Closed because the preface did not arrive in time. */
+  silentCount: number;
+  /** Closed because the client used another protocol. */
+  wrongProtocolCount: number;
+}
+
 /** The stats of a server since it started. */
 export interface ServerStats {
   readonly connections: Readonly<ConnectionStats>;
@@ -98,100 +103,69 @@ export const NO_SERVER_STATS: ServerStats = {
 };
 
 /**
- * A gRPC server behind a connection limiter and a call limiter, because grpc-js bounds neither connections nor
+ * A gRPC server behind a Listener and a CallLimiter, because grpc-js bounds neither connections nor
  * incomplete calls. If the internals of grpc-js differ from the tested version, the server uses only its public API
  * (see FALLBACK_LIMITATIONS).
  */
 export class GrpcServer implements RpcServer {
+  readonly #options: ServeOptions;
+  readonly #listener: Listener;
   readonly #server: Server;
-  readonly #clock: Clock;
   readonly #calls: CallLimiter;
   readonly #injector: ReturnType<Server['createConnectionInjector']>;
-  #connections: ConnectionLimiter | undefined;
-  readonly #acceptor: TlsAcceptor | undefined;
-  /** Tracks sessions, or sockets if the sessions are not accessible. */
-  readonly #ages: ConnectionAgeLimiter<ServerHttp2Session | Socket>;
-  readonly #isPublicApiOnly = !hasInternals();
-  #address = '';
+  /** Admits one connection per turn of the event loop, because each may bring a hundred calls. */
+  readonly #queue: FairQueue;
+  readonly #prefaceStats = { silentCount: 0, wrongProtocolCount: 0 };
+  /** The sessions that grpc-js has created for the connection that is being accepted. */
+  readonly #newSessions: ServerHttp2Session[] = [];
 
-  private constructor({ clock, maxRequestBytes = REQUEST_BYTES_MAX, services, security, audit }: ServeOptions) {
-    this.#clock = clock;
+  private constructor(options: ServeOptions) {
+    const { clock, maxRequestBytes = REQUEST_BYTES_MAX, services, security, audit } = options;
+    const isPublicApiOnly = !hasInternals();
+    this.#options = options;
+    this.#queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { tasksPerTurn: 1 });
+    this.#listener = new Listener(options, {
+      alpn: ['h2'],
+      screen: (socket, admit) => this.#screen(socket, admit),
+      accept: (socket, onRequest) => this.#accept(socket, onRequest),
+    });
+    const penalize = this.#listener.penalize.bind(this.#listener);
     this.#calls = new CallLimiter({
       clock,
       messageBytesMax: maxRequestBytes,
-      isPublicApiOnly: this.#isPublicApiOnly,
+      isPublicApiOnly,
       definitions: services.map(({ definition }) => definition),
-      penalize: (peer) => this.#connections?.penalize(peer),
+      penalize,
       authenticator: security?.authenticator,
       audit,
     });
     this.#server = new Server({
       ...SERVER_OPTIONS,
-      ...(this.#isPublicApiOnly ? FALLBACK_OPTIONS : {}),
+      ...(isPublicApiOnly ? FALLBACK_OPTIONS : {}),
       'grpc.max_receive_message_length': maxRequestBytes,
       interceptors: [this.#calls.interceptor],
     });
     for (const { definition, implementation } of services) this.#server.addService(definition, implementation);
-    // The TlsAcceptor terminates TLS and handles certificate rotation, so grpc-js always sees plaintext HTTP/2.
+    // The listener terminates TLS, so grpc-js always sees plaintext HTTP/2.
     this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
-    if (!this.#isPublicApiOnly) this.#installHttp2Layer(services);
-    if (security !== undefined) this.#acceptor = this.#acceptorOf(security);
-    const end = (connection: ServerHttp2Session | Socket): void => {
-      this.#connections?.expired();
-      if ('goaway' in connection) sendGoAway(connection, clock);
-      else connection.destroy();
-    };
-    this.#ages = new ConnectionAgeLimiter({ clock, identity: security?.identity, end });
+    if (isPublicApiOnly) return;
+    const onSession = (session: ServerHttp2Session): void => void this.#newSessions.push(session);
+    installHttp2Layer(this.#server, { clock, services, limiter: this.#calls, responseBytesMax: RESPONSE_BYTES_MAX, penalize, onSession });
   }
 
-  /** Binds and serves. Throws INVALID_ARGUMENT if the address is in use or not local. */
+  /** Binds and serves. Throws like Listener.listen(). */
   static async start(options: ServeOptions): Promise<GrpcServer> {
-    const { address, clock } = options;
-    const { host } = splitAddress(address);
     const server = new GrpcServer(options);
-    try {
-      server.#connections = await ConnectionLimiter.listen({
-        address,
-        clock,
-        isSecure: options.security !== undefined,
-        tracker: new AbuseTracker(clock),
-        admit: (socket) => (server.#acceptor === undefined ? server.#admit(socket) : server.#acceptor.accept(socket)),
-      });
-    } catch (error) {
-      server.#calls.close();
-      server.#ages.close();
-      throw error;
-    }
-    server.#address = `${host}:${server.#connections.port}`;
+    await server.#listener.listen();
     return server;
   }
 
-  /** Passes a connection to grpc-js, after the TLS handshake if there is one. */
-  #admit(socket: Socket): void {
-    if (this.#isPublicApiOnly) this.#ages.watch(socket, socket);
-    this.#injector.injectConnection(socket);
-  }
-
-  #installHttp2Layer(services: readonly Service[]): void {
-    installHttp2Layer(this.#server, {
-      clock: this.#clock,
-      services,
-      limiter: this.#calls,
-      responseBytesMax: RESPONSE_BYTES_MAX,
-      penalize: (peer, count) => this.#connections?.penalize(peer, count),
-      onSession: (session, peer) => {
-        this.#connections?.attachSession(session, peer);
-        this.#ages.watch(session, session.socket);
-      },
-    });
-  }
-
   get address(): string {
-    return this.#address;
+    return this.#listener.address;
   }
 
   get stats(): ServerStats {
-    return { connections: this.#connections?.stats ?? NO_SERVER_STATS.connections, calls: this.#calls.stats, methods: this.#calls.methods };
+    return { connections: { ...this.#listener.stats, ...this.#prefaceStats }, calls: this.#calls.stats, methods: this.#calls.methods };
   }
 
   get underWay(): UnderWay {
@@ -199,42 +173,46 @@ export class GrpcServer implements RpcServer {
   }
 
   async close(): Promise<void> {
-    this.#connections?.close();
-    this.#acceptor?.close();
-    this.#ages.close();
-    await new Promise<void>((resolve) => {
-      const cancel = this.#clock.after(CLOSE_GRACE_MS, () => this.cut());
-      this.#server.tryShutdown(() => {
-        cancel();
-        resolve();
-      });
-    });
+    // grpc-js drains its sessions, and the listener waits for their sockets.
+    this.#server.tryShutdown(() => undefined);
+    await this.#listener.close();
     this.#calls.close();
   }
 
   cut(): void {
-    this.#connections?.close();
-    this.#acceptor?.close();
-    this.#ages.close();
+    this.#listener.cut();
     this.#calls.close();
-    // forceShutdown() alone ends no session while channelz is off (grpc-js 1.14.7); drain() does.
-    this.#injector.drain(0);
     this.#server.forceShutdown();
   }
 
-  #acceptorOf({ identity, isCertificateRequired, onRefused = () => undefined }: ServerSecurity): TlsAcceptor {
-    return new TlsAcceptor({
-      identity,
-      isCertificateRequired,
-      protocols: ['h2'],
-      onRefused,
-      admit: (socket) => {
-        // A client that does not negotiate h2 is not a gRPC client.
-        if (socket.alpnProtocol === 'h2') return this.#admit(socket);
-        onRefused('NO_H2');
-        socket.destroy();
-      },
+  #screen(socket: Socket, admit: () => void): void {
+    const { clock, security } = this.#options;
+    const peer = peerOf(socket);
+    awaitPreface(socket, { clock, isSecure: security !== undefined }, (outcome) => {
+      if (outcome === 'valid') return this.#queue.enqueue(admit, peer.remoteAddress);
+      this.#prefaceStats[outcome === 'invalid' ? 'wrongProtocolCount' : 'silentCount'] += 1;
+      // Complete silence may just be an overloaded client.
+      if (outcome !== 'silent') this.#listener.penalize(peer);
     });
+  }
+
+  #accept(socket: Socket, onRequest: () => void): Served {
+    // A client that does not negotiate h2 is not a gRPC client.
+    if (socket instanceof TLSSocket && socket.alpnProtocol !== 'h2') {
+      this.#options.security?.onRefused?.('NO_H2');
+      socket.destroy();
+    } else this.#injector.injectConnection(socket);
+    const session = this.#newSessions.pop();
+    if (session === undefined) {
+      // Without access to the session, calls cannot be seen and GOAWAY cannot be sent.
+      onRequest();
+      return { drain: (cause) => (cause === 'expired' ? socket.destroy() : undefined), destroy: () => socket.destroy() };
+    }
+    if (this.#listener.countFrom(socket.remoteAddress ?? '') > FULL_CONNECTIONS_PER_ADDRESS_MAX)
+      session.settings({ maxConcurrentStreams: REDUCED_CALLS_MAX });
+    session.once('stream', onRequest);
+    // close() sends GOAWAY and waits for the open calls. A call that crosses it is refused, which is safe to retry.
+    return { drain: () => session.close(), destroy: () => session.destroy() };
   }
 }
 

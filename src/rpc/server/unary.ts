@@ -13,7 +13,7 @@ import { messageOf, optional } from '../../base/errors.js';
 import { certificateOf } from '../auth/tls.js';
 import { type MessageReader, PREFIX_BYTES, writeMessage } from '../message-reader.js';
 import type { CallLimiter, Listener, Status } from './call-limiter.js';
-import type { PeerAddress } from './connection-limiter.js';
+import type { PeerAddress } from './listener.js';
 import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.js';
 
 /**

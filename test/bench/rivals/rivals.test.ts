@@ -52,7 +52,7 @@ describe('bench', () => {
   });
 
   it('judges every goal of the project, its bound included, and says what was not measured', () => {
-    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(34).fill(undefined));
+    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(32).fill(undefined));
     const next = (ops: number, p99Ms: number, serverCpuUs: number): Partial<Results> => ({
       measurements: [
         one('next', 'ours', 0, { opsPerSecond: ops, p99Ms, serverCpuUs }),

@@ -3,11 +3,13 @@ import type { Socket } from 'node:net';
 import { expect } from 'chai';
 import { Connections, type HttpRequest } from '../../../src/gateway/connections.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
-import { VirtualClock } from '../virtual-clock.js';
 
 describe('Connections', () => {
   it('takes back for a request that is over what it counted for it, also when its body was longer than any may be', () => {
-    const connections = new Connections({ ...GATEWAY_LIMITS, bodyBytesMax: 100, bodyBytesInFlightMax: 200 }, new VirtualClock());
+    const connections = new Connections(
+      { ...GATEWAY_LIMITS, bodyBytesMax: 100, bodyBytesInFlightMax: 200 },
+      { penalize: () => expect.fail(), expel: () => expect.fail() },
+    );
     const socket = new EventEmitter() as Socket;
     connections.register(socket);
     const ends: (() => void)[] = [];

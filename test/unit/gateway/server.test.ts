@@ -361,8 +361,8 @@ describe('HttpGateway', () => {
     it('cuts who does not read', async () => {
       const minute = 60_000;
       const others = { headersMaxMs: minute, requestMaxMs: minute, pipelineDepthMax: minute, startsPerTurnMax: minute };
-      const { address, stats: figures } = await start({ limits: { ...others, lateCheckEveryMs: 5, lateChecksMax: 2 } });
-      const connection = new RawConnection(address);
+      const strict = await start({ limits: { ...others, lateCheckEveryMs: 5, lateChecksMax: 2 } });
+      const connection = new RawConnection(strict.address);
       connection.socket.pause();
       // Answers that no buffer of the system holds all of.
       const question = `GET /openapi.json HTTP/1.1\r\nhost: localhost\r\n\r\n`;
@@ -371,9 +371,9 @@ describe('HttpGateway', () => {
       };
       connection.socket.on('drain', push);
       push();
-      while (figures.unreadCount === 0) await turn();
+      while (strict.stats.unreadCount === 0) await turn();
       connection.socket.destroy();
-      expect(figures).to.include({ unreadCount: 1, lateCount: 0 });
+      expect(strict.stats).to.include({ unreadCount: 1, lateCount: 0 });
     });
 
     it('asks for a body only where it will take it', async () => {

@@ -25,6 +25,7 @@ describe('AdminServer', () => {
     };
     const server = await AdminServer.start({
       address: '127.0.0.1:0',
+      clock,
       metrics,
       checks,
       debug: debugParts(),

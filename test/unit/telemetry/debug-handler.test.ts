@@ -3,6 +3,7 @@ import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect } from 'chai';
+import { systemClock } from '../../../src/base/clock.js';
 import { type Principal, ROLES } from '../../../src/rpc/auth/access.js';
 import type { AuditEvent } from '../../../src/rpc/auth/audit.js';
 import { AdminServer } from '../../../src/telemetry/admin-server.js';
@@ -28,7 +29,7 @@ describe('/debug of an admin port without TLS', function () {
     parts = debugParts({ pages, audited });
     const metrics = { contentType: 'text/plain', render: () => Promise.resolve('') };
     const onBug = (error: unknown): void => void expect.fail(String(error));
-    server = await AdminServer.start({ address: '127.0.0.1:0', metrics, checks: [], debug: parts, onBug });
+    server = await AdminServer.start({ address: '127.0.0.1:0', clock: systemClock, metrics, checks: [], debug: parts, onBug });
   });
   afterEach(() => server.close());
 

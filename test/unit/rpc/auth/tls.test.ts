@@ -12,7 +12,8 @@ import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { AdminServiceService } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
-import { EXPIRY_CHECK_EVERY_MS, GOAWAY_DELIVERY_MS, MAX_CONNECTION_AGE_GRACE_MS } from '../../../../src/rpc/server/connection-age.js';
+import { EXPIRY_CHECK_EVERY_MS } from '../../../../src/rpc/server/connection-age.js';
+import { LISTENER_LIMITS } from '../../../../src/rpc/server/listener.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { VirtualClock } from '../../virtual-clock.js';
@@ -71,9 +72,9 @@ describe('a gRPC port with TLS', () => {
     return channel;
   }
 
-  // A server gives a call up by its own clock, which some tests move by FAREWELL_MS.
+  // A server gives a call up by its own clock, which some tests move by the grace period.
   const route = (channel: GrpcChannel) =>
-    channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 3 * MAX_CONNECTION_AGE_GRACE_MS });
+    channel.call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: 3 * LISTENER_LIMITS.expiryGraceMs });
   const transfer = (channel: GrpcChannel) => channel.call(AdminServiceService.transferLeader, { name: '' }, { timeoutMs: 2_000 });
 
   it('answers who has a certificate of the root, by address and by name', async () => {
@@ -244,7 +245,6 @@ describe('a gRPC port with TLS', () => {
       expect(server.stats.connections.expiredCount).to.equal(0);
       identity.replace({ ca: strangers.cert, ...alloc });
       expect(server.stats.connections.expiredCount).to.equal(1);
-      clock.advance(GOAWAY_DELIVERY_MS);
       await until(() => open() === 0);
     });
 
@@ -259,14 +259,14 @@ describe('a gRPC port with TLS', () => {
       };
       const [patient] = await ask();
       identity.replace({ ca: strangers.cert, ...alloc });
-      clock.advance(MAX_CONNECTION_AGE_GRACE_MS - 1);
+      clock.advance(LISTENER_LIMITS.expiryGraceMs - 1);
       answers[0]?.({});
       await patient;
       await until(() => open() === 0);
       identity.replace({ ca: ca.cert + strangers.cert, ...alloc });
       const [late] = await ask();
       identity.replace({ ca: ca.cert, ...alloc });
-      clock.advance(MAX_CONNECTION_AGE_GRACE_MS);
+      clock.advance(LISTENER_LIMITS.expiryGraceMs);
       expect((await errorOf(late ?? Promise.resolve())).code).to.equal('UNAVAILABLE');
     });
 

@@ -69,7 +69,7 @@ describe('guardStreams', () => {
     waiting!.closed = true;
     clock.flushDeferred();
     expect(begun).to.have.length(3);
-    expect(takenBack).to.deep.equal([{ remoteAddress: '10.0.0.1', remotePort: 7 }]);
+    expect(takenBack).to.deep.equal([{ localAddress: undefined, remoteAddress: '10.0.0.1', remotePort: 7 }]);
   });
 
   it('are refused unbegun when too many wait, so that a client may send them again', () => {

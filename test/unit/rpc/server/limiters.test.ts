@@ -9,12 +9,12 @@ import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
 import { type GetRouteRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
 import { REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
-import { EXPIRY_CHECK_EVERY_MS, GOAWAY_DELIVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
-import { FULL_CONNECTIONS_PER_ADDRESS_MAX, PREFACE_TIMEOUT_MS, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/connection-limiter.js';
+import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
+import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
 import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-layer.js';
 import { HEADERS_MAX_BYTES } from '../../../../src/rpc/server/http2-layer.js';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
-import { GrpcServer } from '../../../../src/rpc/server/server.js';
+import { FULL_CONNECTIONS_PER_ADDRESS_MAX, GrpcServer, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { callHeaders, FLAGS, frame, headerFrames, PREFACE as PREFACE_BYTES, TYPES } from '../../../security/raw-http2.js';
 import { VirtualClock } from '../../virtual-clock.js';
@@ -94,6 +94,31 @@ describe('limiters of a gRPC server', () => {
     expect(connections().silentCount).to.equal(2);
   });
 
+  for (const { what, text, faultyCount } of [
+    { what: 'does not block an address for silent connections', text: '', faultyCount: 0 },
+    { what: 'blocks an address for unfinished prefaces', text: PREFACE.slice(0, 8), faultyCount: 1 },
+  ]) {
+    it(what, async () => {
+      await Promise.all(Array.from({ length: FAULTS_MAX }, () => dial(text)));
+      await until(() => connections().openCount === FAULTS_MAX);
+      clock.advance(PREFACE_TIMEOUT_MS);
+      await until(() => connections().openCount === 0);
+      await dial();
+      await until(() => connections().openCount + connections().faultyCount > 0);
+      expect(connections()).to.include({ silentCount: FAULTS_MAX, faultyCount });
+    });
+  }
+
+  it('reads a preface that arrived while the process was stalled before it times out', async () => {
+    const socket = await dial();
+    await until(() => connections().openCount === 1);
+    socket.write(GREETING);
+    // The bytes are in the kernel, and the server has not read them yet.
+    clock.advance(PREFACE_TIMEOUT_MS);
+    await until(() => socket.bytesRead > 0 || socket.destroyed);
+    expect(connections()).to.include({ openCount: 1, silentCount: 0 });
+  });
+
   it('cuts at once what speaks something else', async () => {
     await cut(await dial('EHLO example.com\r\n'));
     expect(connections()).to.include({ wrongProtocolCount: 1, silentCount: 0 });
@@ -152,7 +177,6 @@ describe('limiters of a gRPC server', () => {
     clock.advance(0.1 * MAX_CONNECTION_AGE_MS + EXPIRY_CHECK_EVERY_MS);
     expect(connections().expiredCount).to.equal(1);
     await goaway;
-    clock.advance(GOAWAY_DELIVERY_MS);
     await until(() => connections().openCount === 0);
   });
 

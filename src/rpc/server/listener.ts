@@ -1,0 +1,287 @@
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
+import type { Clock } from '../../base/clock.js';
+import { cannotListen, splitAddress } from '../../model/address.js';
+import { TlsAcceptor, type TlsIdentity } from '../auth/tls.js';
+import { AbuseTracker } from './abuse-tracker.js';
+import { ConnectionAgeLimiter } from './connection-age.js';
+
+/** The listen backlog is large because all clients reconnect at once after a restart. */
+const BACKLOG = 4_096;
+/** How long an unused connection is safe from eviction. Its host may be busy opening a thousand others. */
+export const EVICTION_GRACE_MS = 1_000;
+
+export interface ListenerLimits {
+  /** Open connections. A further connection evicts one that has never sent a request, or is closed. */
+  readonly connectionsMax: number;
+  /** Open connections per address. Thousands of clients may share an address, but it cannot take the whole capacity. */
+  readonly connectionsPerAddressMax: number;
+  /** Time for requests in flight to finish when the listener closes. Then their connections are destroyed. */
+  readonly drainMs: number;
+  /** Time for requests in flight to finish when their connection expires. Then it is destroyed. */
+  readonly expiryGraceMs: number;
+}
+
+export const LISTENER_LIMITS: ListenerLimits = { connectionsMax: 12_288, connectionsPerAddressMax: 8_192, drainMs: 2_000, expiryGraceMs: 2_000 };
+
+export interface ListenerSecurity {
+  readonly identity: TlsIdentity;
+  /** If false, a caller without a certificate may connect. An invalid certificate is always rejected. */
+  readonly isCertificateRequired: boolean;
+  /** Called with the reason when a handshake is rejected. */
+  readonly onRefused?: ((reason: string) => void) | undefined;
+}
+
+/** Where and how a port listens, whatever its protocol. */
+export interface PortOptions {
+  /** `host:port`. The host `*` means all interfaces, and port 0 any free port. */
+  readonly address: string;
+  readonly clock: Clock;
+  /** `undefined` for plaintext. */
+  readonly security?: ListenerSecurity | undefined;
+  /** Overrides LISTENER_LIMITS. */
+  readonly limits?: Partial<ListenerLimits>;
+}
+
+/** What a port speaks. */
+export interface Protocol {
+  /** The names that the TLS handshake offers (ALPN). */
+  readonly alpn: readonly string[];
+  /** Inspects a connection BEFORE its TLS handshake, and either calls `admit` or destroys the socket. */
+  screen?(socket: Socket, admit: () => void): void;
+  /** Serves a connection, after its TLS handshake if there is one. Calls `onRequest` no later than at its first request. */
+  accept(socket: Socket, onRequest: () => void): Served;
+}
+
+/** A connection that a protocol serves. */
+export interface Served {
+  /** Closes the connection once its requests in flight are answered. An expired connection must stop taking new ones. */
+  drain(cause: 'expired' | 'closing'): void;
+  destroy(): void;
+}
+
+/** Connection counts since the listener started. */
+export interface ListenerStats {
+  openCount: number;
+  /** Rejected or evicted because a connection limit was reached. */
+  refusedCount: number;
+  /** Closed because of protocol violations on the connection or from its address. */
+  faultyCount: number;
+  /** Closed because a certificate expired, a CA was removed, or the maximum age was reached. */
+  expiredCount: number;
+}
+
+/** Identifies a connection. A TLS socket or an HTTP/2 session has the same values as the TCP socket beneath it. */
+export interface PeerAddress {
+  readonly localAddress?: string | undefined;
+  readonly remoteAddress?: string | undefined;
+  readonly remotePort?: number | undefined;
+}
+
+interface Connection {
+  /** The TCP socket. */
+  readonly socket: Socket;
+  readonly from: string;
+  readonly sinceMs: number;
+  /** `undefined` until the protocol has accepted the connection. */
+  served: Served | undefined;
+}
+
+/**
+ * The part that all ports share. It binds an address, limits connections in total and per address, blocks abusive
+ * addresses, terminates TLS with the current certificates, closes expired connections, and drains when it closes.
+ */
+export class Listener {
+  readonly stats: ListenerStats = { openCount: 0, refusedCount: 0, faultyCount: 0, expiredCount: 0 };
+  readonly #options: PortOptions;
+  readonly #protocol: Protocol;
+  readonly #limits: ListenerLimits;
+  readonly #server: Server;
+  readonly #abuse: AbuseTracker;
+  readonly #ages: ConnectionAgeLimiter<Connection>;
+  #tls: TlsAcceptor | undefined;
+  #address = '';
+  readonly #byPeer = new Map<string, Connection>();
+  readonly #byAddress = new Map<string, Set<Connection>>();
+  /** The candidates for eviction, oldest first: connections that have never sent a request. */
+  readonly #unused = new Set<Connection>();
+
+  constructor(options: PortOptions, protocol: Protocol) {
+    const { clock, security } = options;
+    this.#options = options;
+    this.#protocol = protocol;
+    this.#limits = { ...LISTENER_LIMITS, ...options.limits };
+    this.#server = createServer({ noDelay: true }, (socket) => this.#onConnection(socket));
+    this.#abuse = new AbuseTracker(clock);
+    this.#ages = new ConnectionAgeLimiter({ clock, identity: security?.identity, end: (connection) => this.#expire(connection) });
+  }
+
+  /** Binds and serves. Throws INVALID_ARGUMENT if the address is in use, and UNAVAILABLE if it is not local (yet). */
+  async listen(): Promise<void> {
+    const { address, security } = this.#options;
+    const { host, port } = splitAddress(address);
+    // Node listens on all interfaces if the host is omitted, and expects IPv6 hosts without brackets.
+    const where = host === '*' ? { port } : { host: host.replace(/^\[|\]$/g, ''), port };
+    await new Promise<void>((resolve, reject) => {
+      this.#server.once('error', (error) => reject(cannotListen(address, error)));
+      this.#server.listen({ ...where, backlog: BACKLOG }, resolve);
+    });
+    // A failed accept (too many open files) loses one connection and must not crash the server.
+    this.#server.on('error', () => (this.stats.refusedCount += 1));
+    this.#address = `${host}:${(this.#server.address() as AddressInfo).port}`;
+    this.#ages.start();
+    this.#tls = security && new TlsAcceptor({ ...security, protocols: this.#protocol.alpn, admit: (socket) => this.#onSecure(socket) });
+  }
+
+  /** The bound `host:port`, with the actual port if 0 was requested. */
+  get address(): string {
+    return this.#address;
+  }
+
+  /** Stops accepting and drains all connections. Resolves when they have closed, which takes at most `drainMs`. */
+  async close(): Promise<void> {
+    const closed = new Promise<void>((resolve) => this.#stopAccepting(resolve));
+    const cancel = this.#options.clock.after(this.#limits.drainMs, () => this.cut());
+    for (const connection of this.#connections()) drain(connection, 'closing');
+    await closed;
+    cancel();
+  }
+
+  /** Stops accepting and destroys all connections. */
+  cut(): void {
+    this.#stopAccepting();
+    for (const connection of this.#connections()) destroy(connection);
+  }
+
+  /** Records `count` protocol violations by a peer, and closes its connection if its address is now blocked. */
+  penalize(peer: PeerAddress, count = 1): void {
+    if (!this.#abuse.penalize(peer.remoteAddress ?? '', count)) this.#closeFaulty(this.#byPeer.get(keyOf(peer)));
+  }
+
+  /**
+   * Closes a peer's connection for a protocol violation. If its address was already blocked, closes all connections of
+   * that address: a block stops only new connections, and an attacker may have opened thousands in advance.
+   */
+  expel(peer: PeerAddress): void {
+    const from = peer.remoteAddress ?? '';
+    const connections = this.#abuse.isAllowed(from) ? [this.#byPeer.get(keyOf(peer))] : (this.#byAddress.get(from) ?? []);
+    for (const connection of connections) this.#closeFaulty(connection);
+    this.#abuse.penalize(from);
+  }
+
+  /** The number of open connections from a remote address. */
+  countFrom(address: string): number {
+    return this.#byAddress.get(address)?.size ?? 0;
+  }
+
+  #onConnection(socket: Socket): void {
+    // Without a listener, an early connection reset would crash the process.
+    socket.on('error', () => socket.destroy());
+    const from = socket.remoteAddress;
+    // A connection that was reset before it was accepted has no address.
+    if (from === undefined) return void socket.destroy();
+    const connection: Connection = { socket, from, sinceMs: this.#options.clock.nowMs(), served: undefined };
+    if (!this.#abuse.isAllowed(from)) return this.#closeFaulty(connection);
+    if (!this.#makeRoom(from)) return destroy(connection);
+    this.#track(connection);
+    if (this.#protocol.screen === undefined) this.#admit(connection);
+    else this.#protocol.screen(socket, () => this.#admit(connection));
+  }
+
+  /** Returns whether another connection from an address fits, evicting the oldest unused connection if necessary. */
+  #makeRoom(from: string): boolean {
+    const isAddressFull = this.countFrom(from) >= this.#limits.connectionsPerAddressMax;
+    if (!isAddressFull && this.stats.openCount < this.#limits.connectionsMax) return true;
+    this.stats.refusedCount += 1;
+    const cutoffMs = this.#options.clock.nowMs() - EVICTION_GRACE_MS;
+    for (const unused of this.#unused) {
+      if (unused.sinceMs > cutoffMs) break;
+      if (isAddressFull && unused.from !== from) continue;
+      this.#unused.delete(unused);
+      destroy(unused);
+      return true;
+    }
+    return false;
+  }
+
+  #track(connection: Connection): void {
+    const { socket, from } = connection;
+    const key = keyOf(socket);
+    const siblings = this.#byAddress.get(from) ?? new Set();
+    this.#byAddress.set(from, siblings.add(connection));
+    this.#byPeer.set(key, connection);
+    this.#unused.add(connection);
+    // Watch from BEFORE the handshake, which would still trust a CA that is removed meanwhile.
+    this.#ages.watch(connection, socket);
+    this.stats.openCount += 1;
+    socket.once('close', () => {
+      this.stats.openCount -= 1;
+      this.#ages.forget(connection);
+      this.#unused.delete(connection);
+      if (this.#byPeer.get(key) === connection) this.#byPeer.delete(key);
+      siblings.delete(connection);
+      if (siblings.size === 0) this.#byAddress.delete(from);
+    });
+  }
+
+  /** Checks again, because the socket may have closed or its address been blocked while it was screened. */
+  #admit(connection: Connection): void {
+    if (connection.socket.destroyed) return;
+    if (!this.#abuse.isAllowed(connection.from)) return this.#closeFaulty(connection);
+    if (this.#tls === undefined) this.#serve(connection, connection.socket);
+    else this.#tls.accept(connection.socket);
+  }
+
+  #onSecure(socket: Socket): void {
+    const connection = this.#byPeer.get(keyOf(socket));
+    if (connection === undefined || connection.socket.destroyed) return void socket.destroy();
+    this.#ages.watch(connection, socket);
+    this.#serve(connection, socket);
+  }
+
+  #serve(connection: Connection, socket: Socket): void {
+    connection.served = this.#protocol.accept(socket, () => this.#unused.delete(connection));
+  }
+
+  #expire(connection: Connection): void {
+    this.stats.expiredCount += 1;
+    const cancel = this.#options.clock.after(this.#limits.expiryGraceMs, () => destroy(connection));
+    connection.socket.once('close', cancel);
+    drain(connection, 'expired');
+  }
+
+  #closeFaulty(connection: Connection | undefined): void {
+    if (connection === undefined || connection.socket.destroyed) return;
+    this.stats.faultyCount += 1;
+    destroy(connection);
+  }
+
+  #stopAccepting(onClosed?: () => void): void {
+    this.#server.close(onClosed);
+    this.#tls?.close();
+    this.#ages.close();
+  }
+
+  #connections(): Connection[] {
+    return [...this.#byAddress.values()].flatMap((siblings) => [...siblings]);
+  }
+}
+
+function drain({ socket, served }: Connection, cause: 'expired' | 'closing'): void {
+  if (served === undefined) socket.destroy();
+  else served.drain(cause);
+}
+
+/** The protocol goes first, so that it discards the data that it has already buffered. */
+function destroy({ socket, served }: Connection): void {
+  served?.destroy();
+  socket.destroy();
+}
+
+function keyOf({ localAddress, remoteAddress, remotePort }: PeerAddress): string {
+  return `${localAddress} ${remoteAddress} ${remotePort}`;
+}
+
+/** Copies the addresses of a socket, which it may no longer report once it has closed. */
+export function peerOf({ localAddress, remoteAddress, remotePort }: PeerAddress): PeerAddress {
+  return { localAddress, remoteAddress, remotePort };
+}
