@@ -1,10 +1,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { UnderWay } from '../base/under-way.js';
 import { type Listener, type PeerAddress, peerOf } from '../rpc/server/listener.js';
+import { BodyBudget } from './body-budget.js';
 import type { GatewayLimits } from './limits.js';
-import { bodyBytesOf, hasBody } from './request.js';
+import { hasBody } from './request.js';
 import { type HttpResponse, jsonText, PreparedJson } from './response.js';
 
 /**
@@ -28,12 +30,13 @@ export class Connections {
   readonly #parkedCountByCaller = new Map<string, number>();
   /** Connections that were closed for pipelining too far, with their addresses. */
   readonly #offenders = new WeakMap<Socket, PeerAddress>();
+  readonly #bodies: BodyBudget<HttpRequest>;
   #inFlightCount = 0;
-  #bodyBytesInFlight = 0;
 
-  constructor(limits: GatewayLimits, listener: Pick<Listener, 'penalize' | 'expel'>) {
+  constructor(limits: GatewayLimits, clock: Clock, listener: Pick<Listener, 'penalize' | 'expel'>) {
     this.#limits = limits;
     this.#listener = listener;
+    this.#bodies = new BodyBudget(limits.bodyBytesInFlightMax, clock);
   }
 
   /** Open connections do not count as work, but bookkeeping that has outlived its socket does. */
@@ -44,7 +47,7 @@ export class Connections {
       requestsOfConnections: [...this.#requestsBySocket.values()].reduce((sum, requests) => sum + requests.size, 0),
       longPolls: this.#parked.size,
       callersWithLongPolls: this.#parkedCountByCaller.size,
-      bodyBytes: this.#bodyBytesInFlight,
+      bodyBytes: this.#bodies.heldBytes,
       connectionsWithoutSocket: [...this.#requestsBySocket.keys()].filter(({ destroyed }) => destroyed).length,
     };
   }
@@ -77,12 +80,10 @@ export class Connections {
     }
     // Every connection may queue one request, so that a burst from thousands of clients is served.
     const mayQueue = pipeline.size === 0 || this.#inFlightCount < this.#limits.inFlightMax;
-    const isAdmitted = mayQueue && this.#bodyBytesInFlight + this.#bodyBytesOf(httpRequest) <= this.#limits.bodyBytesInFlightMax;
     pipeline.add(httpRequest);
     this.#inFlightCount += 1;
-    this.#bodyBytesInFlight += this.#bodyBytesOf(httpRequest);
     httpRequest.onEnd(() => this.#end(httpRequest, pipeline));
-    return isAdmitted;
+    return mayQueue;
   }
 
   /** Returns whether a queued request may be processed now. If not, the gateway is overloaded. */
@@ -91,6 +92,11 @@ export class Connections {
     // The client may have disconnected while the request was queued.
     if (this.#requestsBySocket.get(httpRequest.socket)?.has(httpRequest) === true) this.#started.add(httpRequest);
     return true;
+  }
+
+  /** Waits for room to process a body that was read. Resolves to false after `timeoutMs`, or if the client has disconnected. */
+  admitBody(httpRequest: HttpRequest, body: { readonly sizeBytes: number; readonly timeoutMs: number }): Promise<boolean> {
+    return this.#started.has(httpRequest) ? this.#bodies.acquire(httpRequest, body) : Promise.resolve(false);
   }
 
   /**
@@ -144,7 +150,7 @@ export class Connections {
   #leaveInFlight(httpRequest: HttpRequest): void {
     this.#started.delete(httpRequest);
     this.#inFlightCount -= 1;
-    this.#bodyBytesInFlight -= this.#bodyBytesOf(httpRequest);
+    this.#bodies.release(httpRequest);
   }
 
   #unpark(httpRequest: HttpRequest, caller: string): void {
@@ -153,11 +159,6 @@ export class Connections {
     if (count === 0) this.#parkedCountByCaller.delete(caller);
     else this.#parkedCountByCaller.set(caller, count);
   }
-
-  /** No more than `bodyBytesMax` of a body is ever read. */
-  #bodyBytesOf({ bodyBytes }: HttpRequest): number {
-    return Math.min(bodyBytes, this.#limits.bodyBytesMax);
-  }
 }
 
 /** One request and its response. */
@@ -165,8 +166,6 @@ export class HttpRequest {
   readonly request: IncomingMessage;
   readonly startedMs: number;
   readonly socket: Socket;
-  /** The declared length of the body, or Infinity if it is chunked. */
-  readonly bodyBytes: number;
   readonly #response: ServerResponse;
   readonly #abort = new AbortController();
   #lateCheckCount = 0;
@@ -176,7 +175,6 @@ export class HttpRequest {
     this.request = request;
     this.startedMs = startedMs;
     this.socket = request.socket;
-    this.bodyBytes = bodyBytesOf(request);
     this.#response = response;
   }
 

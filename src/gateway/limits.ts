@@ -8,7 +8,7 @@ export interface GatewayLimits extends ListenerLimits {
   readonly headerCountMax: number;
   /** Size of one request body. */
   readonly bodyBytesMax: number;
-  /** Total size of the bodies of all requests in flight, which bounds the work that they represent. */
+  /** Total size of the bodies being processed; at least `bodyBytesMax`. Further requests wait, up to their timeout. */
   readonly bodyBytesInFlightMax: number;
   /** Time to receive a request's headers, including the wait for the first byte. */
   readonly headersMaxMs: number;
@@ -54,8 +54,8 @@ export const GATEWAY_LIMITS: GatewayLimits = {
   headerCountMax: 64,
   bodyBytesMax: 64 * 1024,
   bodyBytesInFlightMax: 256 * 1024,
-  headersMaxMs: 3_000,
-  requestMaxMs: 6_000,
+  headersMaxMs: 10_000,
+  requestMaxMs: 15_000,
   lateCheckEveryMs: 1_000,
   lateChecksMax: 6,
   keepAliveMs: 75_000,
@@ -63,7 +63,7 @@ export const GATEWAY_LIMITS: GatewayLimits = {
   inFlightMax: 1_024,
   longPollsMax: 4_096,
   longPollsPerCallerMax: 3_072,
-  pipelineDepthMax: 8,
+  pipelineDepthMax: 32,
   startsPerTurnMax: 16,
   timeoutDefaultMs: 5_000,
   timeoutMaxMs: 30_000,

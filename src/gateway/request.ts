@@ -8,6 +8,8 @@ import { ALL_ENDPOINTS, TIMEOUT_HEADER, TIMEOUT_PARAMETER } from './openapi.js';
 import { HttpError, httpError } from './response.js';
 
 const NO_BYTES = Buffer.alloc(0);
+/** More chunks of a body are merged, because each takes far more memory than a byte. */
+const CHUNKS_MAX = 256;
 const PATTERNS = ALL_ENDPOINTS.map((endpoint) => ({ endpoint, pattern: patternOf(endpoint.path) }));
 
 /** The endpoint that matches a request. */
@@ -157,6 +159,7 @@ export async function readBody(request: IncomingMessage, bytesMax: number, sendC
       sizeBytes += chunk.length;
       if (sizeBytes > bytesMax) throw tooLong();
       chunks.push(chunk);
+      if (chunks.length > CHUNKS_MAX) chunks.push(Buffer.concat(chunks.splice(0)));
     }
   } catch (cause) {
     if (cause instanceof HttpError) throw cause;
@@ -179,11 +182,6 @@ function denied(message: string): SeqError {
 }
 
 /** Whether the headers announce a body. */
-export function hasBody(request: Pick<IncomingMessage, 'headers'>): boolean {
-  return bodyBytesOf(request) !== 0;
-}
-
-/** Returns the declared length of the body, or Infinity if it is chunked. */
-export function bodyBytesOf({ headers }: Pick<IncomingMessage, 'headers'>): number {
-  return headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : Number.POSITIVE_INFINITY;
+export function hasBody({ headers }: Pick<IncomingMessage, 'headers'>): boolean {
+  return headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) !== 0;
 }

@@ -87,7 +87,7 @@ export class HttpGateway {
       .on('connection', (socket: Socket) => this.#connections.register(socket))
       .on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => this.#onClientError(error, socket));
     this.#listener = new Http1Listener({ ...options, limits }, server, (request, response) => void this.#handle(request, response));
-    this.#connections = new Connections(limits, this.#listener);
+    this.#connections = new Connections(limits, options.clock, this.#listener);
   }
 
   /** Starts listening, and responds with UNAVAILABLE until serve() is called. Throws like Listener.listen(). */
@@ -178,7 +178,7 @@ export class HttpGateway {
     if (endpoint.isCall) this.#lastCallAtMs = httpRequest.startedMs;
     const quotaKey = this.#authorize(endpoint, request);
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
-    const body = parseBody(await readBody(request, this.#limits.bodyBytesMax, () => httpRequest.sendContinue()), request.headers);
+    const body = parseBody(await this.#readBody(httpRequest, timeoutMs), request.headers);
     return endpoint.answer(
       { path, query, body },
       {
@@ -189,6 +189,15 @@ export class HttpGateway {
         longPoll: (wait) => this.#longPoll(httpRequest, quotaKey, wait),
       },
     );
+  }
+
+  /** A body counts only once it has arrived, because a chunked one declares no size and a slow one would block others. */
+  async #readBody(httpRequest: HttpRequest, totalMs: number): Promise<Buffer> {
+    const bytes = await readBody(httpRequest.request, this.#limits.bodyBytesMax, () => httpRequest.sendContinue());
+    if (bytes.length === 0) return bytes;
+    const { timeoutMs } = this.#limitsOf(httpRequest, totalMs);
+    if (await this.#connections.admitBody(httpRequest, { sizeBytes: bytes.length, timeoutMs })) return bytes;
+    throw httpRequest.signal.aborted ? new SeqError('ABORTED', 'the client disconnected', { definite: true }) : overloadedError();
   }
 
   async #longPoll<Result>(httpRequest: HttpRequest, caller: string, wait: (signal: AbortSignal) => Promise<Result>): Promise<Result | undefined> {

@@ -33,17 +33,17 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   }),
   mutant('http-bodies-in-flight-unbounded', {
     rule: 'bodies in flight are bounded in bytes',
-    file: 'gateway/connections.ts',
-    from: 'this.#bodyBytesInFlight + this.#bodyBytesOf(httpRequest) <= this.#limits.bodyBytesInFlightMax',
-    to: 'true',
-    test: ['gateway/server.test.ts', 'refuses bodies beyond those in flight'],
+    file: 'gateway/body-budget.ts',
+    from: 'this.#heldBytes + sizeBytes > this.#bytesMax',
+    to: 'false',
+    test: ['gateway/server.test.ts', 'rejects a body that finds no room'],
   }),
   mutant('http-bodies-never-over', {
     rule: 'a body in flight counts until its request is over',
     file: 'gateway/connections.ts',
-    from: 'this.#bodyBytesInFlight -= this.#bodyBytesOf(httpRequest);',
+    from: 'this.#bodies.release(httpRequest);',
     to: '',
-    test: ['gateway/server.test.ts', 'refuses bodies beyond those in flight'],
+    test: ['gateway/server.test.ts', 'rejects a body that finds no room'],
   }),
   mutant('http-comes-back-at-once', {
     rule: 'an address that keeps pipelining too far is blocked for a while',
@@ -93,13 +93,6 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     from: 'return this.#lateCheckCount > checksMax;',
     to: 'return false;',
     test: ['gateway/server.test.ts', 'cuts who does not read'],
-  }),
-  mutant('more-taken-back-than-counted', {
-    rule: 'the bytes of bodies under way are bounded, also after one that was too long',
-    file: 'gateway/connections.ts',
-    from: 'this.#bodyBytesInFlight -= this.#bodyBytesOf(httpRequest);',
-    to: 'this.#bodyBytesInFlight -= httpRequest.bodyBytes;',
-    test: ['gateway/connections.test.ts', 'takes back for a request that is over what it counted for it'],
   }),
   mutant('http-rule-of-another', {
     rule: 'a route has the rule of the method that does the same',

@@ -311,6 +311,25 @@ describe('HttpGateway', () => {
       expect(connections.filter(({ received }) => received.match(/HTTP\/1\.1 200/g)?.length === 2).length).to.equal(5_000);
     });
 
+    for (const { what, count, body } of [
+      { what: 'small chunked bodies', count: 64, body: 'transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n' },
+      { what: 'bodies of the maximum size', count: 16, body: `content-length: 65536\r\n\r\n${'{}'.padEnd(65_536)}` },
+    ]) {
+      it(`serves ${count} callers that send ${what} at once`, async () => {
+        memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 20 }, times: count });
+        const text = `POST /v1/uids/1:next HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n${body}`;
+        const connections = Array.from({ length: count }, () => new RawConnection(gateway.address, text));
+        for (const connection of connections) await connection.answers();
+        expect(new Set(connections.map(({ received }) => received.slice(0, 12)))).to.deep.equal(new Set(['HTTP/1.1 200']));
+      });
+    }
+
+    it('serves a client that pipelines 16 requests', async () => {
+      const connection = new RawConnection(gateway.address, NEXT.repeat(16));
+      await connection.answers(16);
+      expect(connection.received.match(/HTTP\/1\.1 200/g)).to.have.length(16);
+    });
+
     it('keeps serving the others when one client pipelines too far', async () => {
       const greedy = new RawConnection(gateway.address, NEXT.repeat(500));
       await greedy.closed;
@@ -473,7 +492,7 @@ describe('HttpGateway', () => {
 
     it('closes all connections of a blocked address that keeps flooding', async () => {
       let nowMs = 0;
-      const flooded = await start({ clock: { ...clock, nowMs: () => nowMs } });
+      const flooded = await start({ limits: { pipelineDepthMax: 8 }, clock: { ...clock, nowMs: () => nowMs } });
       const connections = Array.from({ length: 30 }, () => new RawConnection(flooded.address, `${NEXT}\r\n`));
       for (const connection of connections) await connection.answers();
       for (const connection of connections.slice(0, 17)) {
@@ -502,16 +521,17 @@ describe('HttpGateway', () => {
       await expectRecovered(gateway);
     });
 
-    it('refuses bodies beyond those in flight, by what they say of their length, and takes others again when those are over', async () => {
+    it('rejects a body that finds no room within its timeout, and accepts others once there is room', async () => {
       const small = await start({ limits: { bodyBytesInFlightMax: 100 } });
       memory.inject({ method: 'next', fault: { type: 'delay', delayMs: 60_000 } });
       const json = `${NEXT}content-type: application/json\r\n`;
       const first = new RawConnection(small.address, `${json}content-length: 90\r\n\r\n${'{}'.padEnd(90)}`);
       while (memory.callCounts.next === 0) await turn();
-      for (const body of ['content-length: 11\r\n\r\n{"count":1}', 'transfer-encoding: chunked\r\n\r\n']) {
-        const second = new RawConnection(small.address, `${json}${body}`);
-        await second.closed;
+      for (const body of ['content-length: 11\r\n\r\n{"count":1}', 'transfer-encoding: chunked\r\n\r\nb\r\n{"count":1}\r\n0\r\n\r\n']) {
+        const second = new RawConnection(small.address, `${json.replace(':next', ':next?timeout=200ms')}${body}`);
+        await second.answers();
         expect(second.received).to.include('HTTP/1.1 429');
+        second.socket.destroy();
       }
       const without = new RawConnection(small.address, `${NEXT}\r\n`);
       await without.answers();
