@@ -163,6 +163,13 @@ export const RPC_MUTANTS: readonly Mutant[] = [
     to: 'expiryGraceMs, () => undefined',
     test: ['rpc/server/listener.test.ts', 'gRPC port lets a request finish on an expired connection'],
   }),
+  mutant('long-polls-block-calls', {
+    rule: 'long polls never take the room of other calls',
+    file: 'rpc/server/call-limiter.ts',
+    from: 'method === LONG_POLL_PATH ?',
+    to: 'false ?',
+    test: ['rpc/server/call-limiter.test.ts', 'limits long polls separately'],
+  }),
   mutant('sockets-of-silent-processes-kept', {
     rule: 'a connection that was given up while it connected leaves no socket open',
     file: 'rpc/server/grpc-internals.ts',

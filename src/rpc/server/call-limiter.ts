@@ -19,7 +19,10 @@ import type { PeerAddress } from './listener.js';
 import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
 
-/** Maximum open calls and streams per server. */
+/** The unary method whose calls may wait for a minute. They have limits of their own, so that they never block other calls. */
+export const LONG_POLL_PATH = '/seqsvr.v1.SeqService/Stable';
+
+/** Maximum open calls and streams per server. This and the next two limits apply separately to long polls. */
 const CALLS_OPEN_MAX = 10_000;
 /**
  * Maximum open calls from one address, not counting the first call of each further connection: thousands of clients
@@ -29,10 +32,10 @@ export const CALLS_PER_ADDRESS_MAX = 2_048;
 /** Maximum open calls from one address with all of them counted, so that it cannot take the whole capacity. */
 export const CALLS_PER_CROWD_MAX = 8_192;
 /**
- * Maximum calls whose request is incomplete. Above it, the oldest is ended; real clients send the request right after
- * the headers.
+ * Maximum calls whose request is incomplete. Above it, the oldest is ended. In a burst, a client sends the headers of
+ * all its calls before their requests, and 16 connections may start 100 calls each.
  */
-export const UNFINISHED_MAX = 256;
+export const UNFINISHED_MAX = 1_800;
 /** How long a request may take to arrive. */
 export const REQUEST_MAX_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
@@ -57,7 +60,8 @@ export class CallLimiter {
   readonly audit: Observer<AuditEvent> | undefined;
   /** The calls that are waiting for their request, with their start times, oldest first. */
   readonly #unfinished = new Map<LimitedCall, number>();
-  readonly #byAddress = new Map<string, AddressCalls>();
+  readonly #calls = new OpenCalls();
+  readonly #longPolls = new OpenCalls();
   /** `undefined` if no sweep is scheduled. */
   #stopSweeping: (() => void) | undefined;
   /** Stats by gRPC path. The map is bounded because only served methods reach the interceptor. */
@@ -103,7 +107,7 @@ export class CallLimiter {
   /** The work in flight. Streams are excluded because they may stay open indefinitely. */
   get underWay(): UnderWay {
     const streamCount = this.methods.reduce((sum, { type, openCount }) => sum + (type === 'unary' ? 0 : openCount), 0);
-    const countOfAddresses = [...this.#byAddress.values()].reduce((sum, { count }) => sum + count, 0);
+    const countOfAddresses = this.#calls.countOfAddresses + this.#longPolls.countOfAddresses;
     return {
       calls: this.stats.openCount - streamCount,
       callsOfAddresses: countOfAddresses - streamCount,
@@ -120,9 +124,8 @@ export class CallLimiter {
 
   /** Counts a new call. Returns false if it exceeds a limit. */
   onOpened(call: LimitedCall): boolean {
-    const { count, countByPort } = this.#count(call.getConnectionInfo(), 1);
     this.stats.openCount += 1;
-    if (this.stats.openCount > CALLS_OPEN_MAX || count > CALLS_PER_CROWD_MAX || count - countByPort.size >= CALLS_PER_ADDRESS_MAX) {
+    if (!this.#poolOf(call).count(call.getConnectionInfo(), 1)) {
       this.stats.refusedCount += 1;
       return false;
     }
@@ -168,7 +171,7 @@ export class CallLimiter {
 
   onClosed(call: LimitedCall): void {
     const peer = call.getConnectionInfo();
-    this.#count(peer, -1);
+    this.#poolOf(call).count(peer, -1);
     this.stats.openCount -= 1;
     if (this.#unfinished.delete(call)) this.#penalize(peer);
   }
@@ -183,15 +186,8 @@ export class CallLimiter {
     this.#penalize(call.getConnectionInfo());
   }
 
-  #count({ remoteAddress = '', remotePort = 0 }: PeerAddress, change: 1 | -1): AddressCalls {
-    const calls = this.#byAddress.get(remoteAddress) ?? { count: 0, countByPort: new Map<number, number>() };
-    const ofConnection = (calls.countByPort.get(remotePort) ?? 0) + change;
-    if (ofConnection > 0) calls.countByPort.set(remotePort, ofConnection);
-    else calls.countByPort.delete(remotePort);
-    calls.count += change;
-    if (calls.count > 0) this.#byAddress.set(remoteAddress, calls);
-    else this.#byAddress.delete(remoteAddress);
-    return calls;
+  #poolOf({ method }: LimitedCall): OpenCalls {
+    return method === LONG_POLL_PATH ? this.#longPolls : this.#calls;
   }
 
   #statsOf(method: Parameters<ServerInterceptor>[0]): MethodStats {
@@ -206,7 +202,7 @@ export class CallLimiter {
     const dueMs = this.#clock.nowMs() - REQUEST_MAX_MS;
     for (const startedMs of this.#unfinished.values()) {
       if (startedMs > dueMs) break;
-      this.#endOldest(`the request did not come within ${REQUEST_MAX_MS} ms`);
+      this.#endOldest(`the request did not arrive within ${REQUEST_MAX_MS} ms`);
     }
     this.#stopSweeping = this.#unfinished.size === 0 ? undefined : this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
   }
@@ -224,10 +220,27 @@ export class CallLimiter {
   }
 }
 
-/** The open calls from one address. A port stands for a connection. */
-interface AddressCalls {
-  count: number;
-  readonly countByPort: Map<number, number>;
+/** Counts open calls in total, by address and by connection. A port stands for a connection. */
+class OpenCalls {
+  readonly #byAddress = new Map<string, { count: number; readonly countByPort: Map<number, number> }>();
+  #count = 0;
+
+  get countOfAddresses(): number {
+    return [...this.#byAddress.values()].reduce((sum, { count }) => sum + count, 0);
+  }
+
+  /** Counts the start or end of a call. Returns whether the calls of its address are then within the limits. */
+  count({ remoteAddress = '', remotePort = 0 }: PeerAddress, change: 1 | -1): boolean {
+    const calls = this.#byAddress.get(remoteAddress) ?? { count: 0, countByPort: new Map<number, number>() };
+    const ofConnection = (calls.countByPort.get(remotePort) ?? 0) + change;
+    if (ofConnection > 0) calls.countByPort.set(remotePort, ofConnection);
+    else calls.countByPort.delete(remotePort);
+    calls.count += change;
+    this.#count += change;
+    if (calls.count > 0) this.#byAddress.set(remoteAddress, calls);
+    else this.#byAddress.delete(remoteAddress);
+    return this.#count <= CALLS_OPEN_MAX && calls.count <= CALLS_PER_CROWD_MAX && calls.count - calls.countByPort.size < CALLS_PER_ADDRESS_MAX;
+  }
 }
 
 interface LimitedCallOptions {

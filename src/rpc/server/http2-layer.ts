@@ -3,8 +3,8 @@ import type { Server } from '@grpc/grpc-js';
 import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
 import { FAULTS_MAX } from './abuse-tracker.js';
-import type { CallLimiter } from './call-limiter.js';
-import { type PeerAddress, peerOf } from './listener.js';
+import { type CallLimiter, CALLS_PER_ADDRESS_MAX, LONG_POLL_PATH } from './call-limiter.js';
+import { type Listener, type PeerAddress, peerOf } from './listener.js';
 import { http2ServersOf, noteStream } from './grpc-internals.js';
 import type { Service } from './service.js';
 import { timeoutMsOf, UnaryFastPath } from './unary.js';
@@ -13,6 +13,19 @@ import { timeoutMsOf, UnaryFastPath } from './unary.js';
 export const HEADERS_MAX_BYTES = 16 * 1024;
 /** The penalty for violating HTTP/2 itself, which no real library does. */
 const PROTOCOL_ERROR_FAULTS = 16;
+/** The penalty for a call that is reset before it starts. Ordinary callers do that when a server stalls past their deadline. */
+export const RESET_FAULTS = 1 / 8;
+
+/** Concurrent calls per connection, besides its long polls and streams. Its client queues further calls. */
+export const CALLS_PER_CONNECTION_MAX = 100;
+/**
+ * This many connections per address start with CALLS_PER_CONNECTION_MAX, and later ones with REDUCED_CALLS_MAX.
+ * Otherwise a hundred connections could start, and later end, ten thousand calls at once.
+ */
+export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
+export const REDUCED_CALLS_MAX = 10;
+/** The call limiter admits no more long polls and streams than this on one connection. */
+const LONG_CALLS_MAX = 2 * CALLS_PER_ADDRESS_MAX;
 
 /**
  * Maximum PING and SETTINGS frames per connection in one turn of the event loop. Each is acknowledged in the same turn
@@ -39,8 +52,7 @@ export interface LayerOptions {
   readonly services: readonly Service[];
   readonly limiter: CallLimiter;
   readonly responseBytesMax: number;
-  /** Records `count` protocol violations by a peer; the default is 1. */
-  readonly penalize: (peer: PeerAddress, count?: number) => void;
+  readonly listener: Pick<Listener, 'penalize' | 'countFrom'>;
   /** Called for each new HTTP/2 session. */
   readonly onSession: (session: ServerHttp2Session) => void;
 }
@@ -49,7 +61,7 @@ export interface LayerOptions {
  * Hooks into the private HTTP/2 server of grpc-js to serve unary calls directly and to enforce limits that grpc-js has
  * no option for. Requires hasInternals(), and must run before the first connection.
  */
-export function installHttp2Layer(server: Server, { clock, services, limiter, responseBytesMax, penalize, onSession }: LayerOptions): void {
+export function installHttp2Layer(server: Server, { clock, services, limiter, responseBytesMax, listener, onSession }: LayerOptions): void {
   const unary = new UnaryFastPath({ limiter, clock, services, responseBytesMax });
   const tryServe = (stream: ServerHttp2Stream, headers: IncomingHttpHeaders): boolean => {
     if (!unary.tryServe(stream, headers)) return false;
@@ -57,6 +69,8 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
     return true;
   };
   const queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: CALLS_TURN_MS });
+  const streaming = services.flatMap(({ definition }) => Object.values(definition)).filter((method) => method.requestStream || method.responseStream);
+  const longPaths = new Set([LONG_POLL_PATH, ...streaming.map(({ path }) => path)]);
   for (const http2 of http2ServersOf(server)) {
     // Node enforces this once the client acknowledges it. A client that never does may send 64 KiB, and the
     // AbuseTracker counts the resulting faults.
@@ -65,12 +79,47 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
       const peer = peerOf(session.socket);
       onSession(session);
       unary.opened(session, peer);
-      watchStreamResets(session, () => penalize(peer));
-      watchProtocolErrors(session, () => penalize(peer, PROTOCOL_ERROR_FAULTS));
-      watchControlFrames(session, clock, () => penalize(peer, FAULTS_MAX));
+      const isCrowded = listener.countFrom(peer.remoteAddress ?? '') > FULL_CONNECTIONS_PER_ADDRESS_MAX;
+      limitConcurrentCalls(session, { isCrowded, longPaths });
+      watchStreamResets(session, () => listener.penalize(peer, RESET_FAULTS));
+      watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
+      watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
     });
-    guardStreams(http2, { clock, queue, tryServe, onStreamReset: penalize });
+    guardStreams(http2, { clock, queue, tryServe, onStreamReset: (peer) => listener.penalize(peer, RESET_FAULTS) });
   }
+}
+
+/**
+ * Raises the stream limit of a connection as calls to `longPaths` pile up. A client queues calls above the limit in
+ * silence, so its long polls and streams would otherwise block its writes. The limit never falls, because that would
+ * refuse calls that are already on their way.
+ */
+function limitConcurrentCalls(
+  session: ServerHttp2Session,
+  { isCrowded, longPaths }: { readonly isCrowded: boolean; readonly longPaths: ReadonlySet<string> },
+): void {
+  const base = isCrowded ? REDUCED_CALLS_MAX : CALLS_PER_CONNECTION_MAX;
+  let limit = base;
+  let longCount = 0;
+  let isUnacknowledged = false;
+  const raiseIfNeeded = (): void => {
+    const neededCount = Math.min(longCount, LONG_CALLS_MAX);
+    if (isUnacknowledged || session.destroyed || limit - neededCount >= base / 2) return;
+    limit = neededCount + CALLS_PER_CONNECTION_MAX;
+    // Node destroys a session that has too many unacknowledged SETTINGS frames.
+    isUnacknowledged = true;
+    session.settings({ maxConcurrentStreams: limit }, () => {
+      isUnacknowledged = false;
+      raiseIfNeeded();
+    });
+  };
+  if (isCrowded) session.settings({ maxConcurrentStreams: limit });
+  session.on('stream', (stream, headers) => {
+    if (!longPaths.has(headers[':path'] ?? '') || isReset(stream)) return;
+    longCount += 1;
+    stream.once('close', () => (longCount -= 1));
+    raiseIfNeeded();
+  });
 }
 
 export interface StreamGuardOptions {

@@ -12,7 +12,7 @@ import { RESPONSE_BYTES_MAX } from '../limits.js';
 import { CallLimiter } from './call-limiter.js';
 import { MAX_CONNECTION_AGE_MS } from './connection-age.js';
 import { hasInternals } from './grpc-internals.js';
-import { installHttp2Layer } from './http2-layer.js';
+import { CALLS_PER_CONNECTION_MAX, installHttp2Layer } from './http2-layer.js';
 import { Listener, LISTENER_LIMITS, type ListenerSecurity, type ListenerStats, peerOf, type PortOptions, type Served } from './listener.js';
 import { type CallStats, type MethodCounts, sumMethods } from './method-stats.js';
 import { awaitPreface } from './preface.js';
@@ -24,8 +24,7 @@ const REQUEST_BYTES_MAX = 4 * 1024 * 1024;
 /** These limits are set explicitly because grpc-js leaves them unbounded by default. */
 const SERVER_OPTIONS: ServerOptions = {
   'grpc.max_send_message_length': RESPONSE_BYTES_MAX,
-  // This limit applies per connection.
-  'grpc.max_concurrent_streams': 100,
+  'grpc.max_concurrent_streams': CALLS_PER_CONNECTION_MAX,
   // The memory per connection in MiB, mostly responses that the client has not read.
   'grpc-node.max_session_memory': 16,
   // Close connections without calls. Clients reconnect automatically.
@@ -43,13 +42,6 @@ const FALLBACK_OPTIONS: ServerOptions = {
   'grpc.max_connection_age_ms': 0.8 * MAX_CONNECTION_AGE_MS,
   'grpc.max_connection_age_grace_ms': LISTENER_LIMITS.expiryGraceMs,
 };
-
-/**
- * This many connections per address get the full limit of concurrent calls. Later ones get REDUCED_CALLS_MAX, and their
- * clients queue the rest. Otherwise a hundred connections could start, and later end, ten thousand calls at once.
- */
-export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
-export const REDUCED_CALLS_MAX = 10;
 
 /** How a server authenticates its callers. */
 export interface ServerSecurity extends ListenerSecurity {
@@ -129,13 +121,12 @@ export class GrpcServer implements RpcServer {
       screen: (socket, admit) => this.#screen(socket, admit),
       accept: (socket, onRequest) => this.#accept(socket, onRequest),
     });
-    const penalize = this.#listener.penalize.bind(this.#listener);
     this.#calls = new CallLimiter({
       clock,
       messageBytesMax: maxRequestBytes,
       isPublicApiOnly,
       definitions: services.map(({ definition }) => definition),
-      penalize,
+      penalize: (peer) => this.#listener.penalize(peer),
       authenticator: security?.authenticator,
       audit,
     });
@@ -149,8 +140,14 @@ export class GrpcServer implements RpcServer {
     // The listener terminates TLS, so grpc-js always sees plaintext HTTP/2.
     this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure());
     if (isPublicApiOnly) return;
-    const onSession = (session: ServerHttp2Session): void => void this.#newSessions.push(session);
-    installHttp2Layer(this.#server, { clock, services, limiter: this.#calls, responseBytesMax: RESPONSE_BYTES_MAX, penalize, onSession });
+    installHttp2Layer(this.#server, {
+      clock,
+      services,
+      limiter: this.#calls,
+      responseBytesMax: RESPONSE_BYTES_MAX,
+      listener: this.#listener,
+      onSession: (session) => this.#newSessions.push(session),
+    });
   }
 
   /** Binds and serves. Throws like Listener.listen(). */
@@ -208,8 +205,6 @@ export class GrpcServer implements RpcServer {
       onRequest();
       return { drain: (cause) => (cause === 'expired' ? socket.destroy() : undefined), destroy: () => socket.destroy() };
     }
-    if (this.#listener.countFrom(socket.remoteAddress ?? '') > FULL_CONNECTIONS_PER_ADDRESS_MAX)
-      session.settings({ maxConcurrentStreams: REDUCED_CALLS_MAX });
     session.once('stream', onRequest);
     // close() sends GOAWAY and waits for the open calls. A call that crosses it is refused, which is safe to retry.
     return { drain: () => session.close(), destroy: () => session.destroy() };

@@ -18,9 +18,9 @@ import { DEADLINE_MAX_MS, type HandlerCall, type Service } from './service.js';
 
 /**
  * A request up to this size is not charged to the receive budget while it waits for the end of its stream. The call
- * limiter keeps the number of such requests small.
+ * limiter bounds the number of such requests.
  */
-const UNCOUNTED_BYTES_MAX = 64 * 1024;
+const UNCOUNTED_BYTES_MAX = 8 * 1024;
 /** How long the caller of a rejected call may take to end its stream. */
 export const DISCARD_MAX_MS = 1_000;
 

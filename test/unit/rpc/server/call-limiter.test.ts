@@ -1,6 +1,6 @@
 import type { ServerInterceptingCallInterface } from '@grpc/grpc-js';
 import { expect } from 'chai';
-import { RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { CallLimiter, CALLS_PER_ADDRESS_MAX, CALLS_PER_CROWD_MAX, REQUEST_MAX_MS } from '../../../../src/rpc/server/call-limiter.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
@@ -57,6 +57,14 @@ describe('CallLimiter', () => {
     limiter.close();
   });
 
+  it('limits long polls separately from other calls', () => {
+    const limiter = limiterOf(new VirtualClock(), () => expect.fail('no call violates the protocol'));
+    const polls = Array.from({ length: CALLS_PER_ADDRESS_MAX + 1 }, () => begun(limiter, new FakeCall('10.0.0.1'), SeqServiceService.stable));
+    expect(polls.findIndex(({ status }) => status !== undefined)).to.equal(CALLS_PER_ADDRESS_MAX);
+    expect(begun(limiter, new FakeCall('10.0.0.1')).status).to.equal(undefined);
+    limiter.close();
+  });
+
   it('gives each of thousands of connections from one address its stream, and still leaves room for others', () => {
     const limiter = limiterOf(new VirtualClock(), () => expect.fail('nobody is to blame'));
     const come = (remotePort: number): FakeCall => begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { remotePort }));
@@ -97,8 +105,8 @@ function limiterOf(clock: VirtualClock, penalize: () => void): CallLimiter {
   });
 }
 
-function begun(limiter: CallLimiter, call: FakeCall): FakeCall {
-  const gated = limiter.interceptor(RouteServiceService.getRoute, call as never);
+function begun(limiter: CallLimiter, call: FakeCall, method: Parameters<CallLimiter['interceptor']>[0] = RouteServiceService.getRoute): FakeCall {
+  const gated = limiter.interceptor(method, call as never);
   const nothing = (): void => undefined;
   gated.start({ onReceiveMetadata: nothing, onReceiveMessage: nothing, onReceiveHalfClose: nothing, onCancel: nothing });
   return call;

@@ -1,20 +1,21 @@
 import { once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect as connectHttp2, constants } from 'node:http2';
 import { connect, type Socket } from 'node:net';
+import type { Readable } from 'node:stream';
 import { gzipSync } from 'node:zlib';
 import { expect } from 'chai';
 import { systemClock } from '../../../../src/base/clock.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { GrpcChannel } from '../../../../src/rpc/client/channel.js';
-import { type GetRouteRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { type GetRouteRequest, RouteServiceService, SeqServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/abuse-tracker.js';
-import { REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
+import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
 import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
 import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-layer.js';
-import { HEADERS_MAX_BYTES } from '../../../../src/rpc/server/http2-layer.js';
+import { FULL_CONNECTIONS_PER_ADDRESS_MAX, HEADERS_MAX_BYTES, REDUCED_CALLS_MAX, RESET_FAULTS } from '../../../../src/rpc/server/http2-layer.js';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
-import { FULL_CONNECTIONS_PER_ADDRESS_MAX, GrpcServer, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/server.js';
+import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
 import { callHeaders, FLAGS, frame, headerFrames, PREFACE as PREFACE_BYTES, TYPES } from '../../../security/raw-http2.js';
 import { VirtualClock } from '../../virtual-clock.js';
@@ -41,7 +42,13 @@ describe('limiters of a gRPC server', () => {
         return {};
       }),
     };
-    server = await GrpcServer.start({ address: '127.0.0.1:0', services: [{ definition: RouteServiceService, implementation }], clock });
+    // These calls never end.
+    const waiting = { stable: handlers.unary(() => new Promise(() => undefined)), watch: (stream: Readable) => void stream.resume() };
+    const services = [
+      { definition: RouteServiceService, implementation },
+      { definition: SeqServiceService, implementation: waiting },
+    ];
+    server = await GrpcServer.start({ address: '127.0.0.1:0', services, clock });
     port = Number(server.address.split(':')[1]);
   });
 
@@ -61,8 +68,7 @@ describe('limiters of a gRPC server', () => {
   }
 
   /** A call whose headers are sent and whose request is not. */
-  function halfCall(session: ClientHttp2Session): ClientHttp2Stream {
-    const path = '/seqsvr.v1.RouteService/GetRoute';
+  function halfCall(session: ClientHttp2Session, path: string = RouteServiceService.getRoute.path): ClientHttp2Stream {
     const headers = { ':method': 'POST', ':path': path, 'content-type': 'application/grpc', te: 'trailers' };
     return session.request(headers, { endStream: false }).on('error', () => undefined);
   }
@@ -166,6 +172,23 @@ describe('limiters of a gRPC server', () => {
     expect(limits.slice(0, -1)).to.deep.equal(limits.slice(0, -1).fill(100));
   });
 
+  for (const { method, count, otherCount } of [
+    { method: 'stable', count: CALLS_PER_ADDRESS_MAX, otherCount: 0 },
+    { method: 'stable', count: 150, otherCount: FULL_CONNECTIONS_PER_ADDRESS_MAX },
+    { method: 'watch', count: 20, otherCount: FULL_CONNECTIONS_PER_ADDRESS_MAX },
+  ] as const) {
+    it(`serves a call beside ${count} open ${method} calls on connection ${otherCount + 1} of an address`, async () => {
+      for (let opened = 0; opened < otherCount; opened++) await http2();
+      await until(() => connections().openCount === otherCount);
+      const session = await http2();
+      await until(() => session.remoteSettings.maxConcurrentStreams === (otherCount === 0 ? 100 : REDUCED_CALLS_MAX));
+      for (let opened = 0; opened < count; opened++) halfCall(session, SeqServiceService[method].path).end(Buffer.alloc(5));
+      const [trailers] = await once(halfCall(session).end(Buffer.alloc(5)).resume(), 'trailers');
+      expect(trailers).to.include({ 'grpc-status': '0' });
+      expect(server.stats.calls).to.include({ openCount: count, refusedCount: 0, unfinishedCount: 0 });
+    });
+  }
+
   it('tells a connection to go after a day at most, and long before that none', async () => {
     const session = await http2();
     const goaway = once(session, 'goaway');
@@ -189,19 +212,30 @@ describe('limiters of a gRPC server', () => {
     clock.advance(2_000);
     const [headers] = await answer;
     expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
-    expect(decodeURI(headers['grpc-message'] ?? '')).to.equal(`the request did not come within ${REQUEST_MAX_MS} ms`);
+    expect(decodeURI(headers['grpc-message'] ?? '')).to.equal(`the request did not arrive within ${REQUEST_MAX_MS} ms`);
     await until(() => server.stats.calls.openCount === 0);
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[Number(RESOURCE_EXHAUSTED), 1]], tookMs: REQUEST_MAX_MS });
   });
 
+  it('serves a burst in which the headers of all calls arrive before their requests', async () => {
+    const calls: ClientHttp2Stream[] = [];
+    for (let count = 0; count < FULL_CONNECTIONS_PER_ADDRESS_MAX; count++) {
+      const session = await http2();
+      calls.push(...Array.from({ length: 100 }, () => halfCall(session).resume()));
+    }
+    await until(() => countedOf('GetRoute').startedCount === calls.length);
+    await Promise.all(calls.map((call) => once(call.end(Buffer.alloc(5)), 'close')));
+    expect(countedOf('GetRoute').handled).to.deep.equal([[0, calls.length]]);
+  });
+
   it('ends the oldest of too many calls without a request, and serves others meanwhile', async () => {
     const one = await http2();
-    // One connection has room for fewer.
-    const others = [await http2(), await http2(), await http2()];
+    const other = await http2();
     const oldest = halfCall(one);
     await until(() => server.stats.calls.openCount === 1);
     const answer = once(oldest, 'response') as Promise<[Record<string, string>]>;
-    for (let count = 0; count < UNFINISHED_MAX; count += 1) for (const other of others.slice(count % 3, (count % 3) + 1)) halfCall(other);
+    // One connection has room for so many calls only if they are long polls.
+    for (let count = 0; count < UNFINISHED_MAX; count += 1) halfCall(other, SeqServiceService.stable.path);
     const [headers] = await answer;
     expect(headers['grpc-status']).to.equal(RESOURCE_EXHAUSTED);
     expect(server.stats.calls).to.include({ openCount: UNFINISHED_MAX, unfinishedCount: 1 });
@@ -344,15 +378,25 @@ describe('limiters of a gRPC server', () => {
     socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
     await until(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
     expect(server.stats.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
-    const end = cut(socket);
-    const more = Array.from({ length: FAULTS_MAX }, (_, at) => 203 + 2 * at).flatMap((stream) => [
+    socket.destroy();
+    // nghttp2 itself closes a connection after 1,000 resets, so the flood takes several.
+    const perConnection = FAULTS_MAX / RESET_FAULTS / 4;
+    const flood = Array.from({ length: perConnection }, (_, at) => 1 + 2 * at).flatMap((stream) => [
       frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload }),
       frame({ type: TYPES.rstStream, stream, payload: Buffer.from([0, 0, 0, constants.NGHTTP2_CANCEL]) }),
     ]);
-    socket.write(Buffer.concat(more));
-    await end;
+    const open = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1 + 2 * perConnection, payload });
     await until(() => server.stats.calls.openCount === 0);
-    expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
+    // A server that stalls sees such resets from ordinary callers whose deadlines passed.
+    for (let count = 1; count < 4; count++) {
+      (await dial()).write(Buffer.concat([GREETING, ...flood, open]));
+      await until(() => server.stats.calls.openCount === count);
+    }
+    expect(connections().faultyCount).to.equal(0);
+    const last = await dial();
+    last.write(Buffer.concat([GREETING, ...flood]));
+    await cut(last);
+    expect(connections().faultyCount).to.equal(1);
   });
 
   it('counts a call out that its caller takes back', async () => {
