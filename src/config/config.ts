@@ -4,6 +4,7 @@ import { optional, SeqError } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
 import type { LeaseTerms } from '../model/lease.js';
 import { ConfigDocument, type ConfigProblem, formatProblem } from './document.js';
+import { type ListenAddresses, listenAddressesOf } from './ports.js';
 import { findRole, readSettings } from './read-settings.js';
 import { ALLOC_RULES, electionMaxOf, leaseMsOf, advertisedAddresses, STORE_RULES } from './rules.js';
 import { allocSchema, type AllocSettings, CONFIG_SCHEMAS, storeSchema, type StoreSettings, toLimits } from './schema.js';
@@ -13,7 +14,7 @@ import { addressWarnings, type ConfigWarning, unusableAddresses, valueWarnings }
 export type NodeConfig = StoreConfig | AllocConfig;
 
 /** The config of one StoreSvr process. */
-export interface StoreConfig {
+export interface StoreConfig extends ListenAddresses<'store'> {
   readonly role: 'store';
   readonly name: string;
   /** The cluster's id, 32 hex digits, the same in all its stores. */
@@ -24,8 +25,6 @@ export interface StoreConfig {
   readonly nodeId: number | undefined;
   /** An absolute path. */
   readonly dataDir: string;
-  readonly listen: string;
-  readonly peerListen: string;
   readonly advertise: string;
   readonly peerAdvertise: string;
   readonly members: readonly StoreMemberConfig[];
@@ -46,8 +45,6 @@ export interface StoreConfig {
   /** An election timeout is drawn from [electionMinMs, electionMaxMs). */
   readonly electionMinMs: number;
   readonly electionMaxMs: number;
-  /** The HTTP address for metrics and probes. `undefined` if the admin port is disabled. */
-  readonly adminListen: string | undefined;
   /** Explicitly allows ports without TLS to be reachable from other machines. */
   readonly insecure: boolean;
   /** `undefined` if TLS is disabled, in which case every caller may call every method. */
@@ -65,12 +62,11 @@ interface StoreMemberConfig {
 }
 
 /** The config of one AllocSvr process. */
-export interface AllocConfig {
+export interface AllocConfig extends ListenAddresses<'alloc'> {
   readonly role: 'alloc';
   readonly name: string;
   /** The cluster id. If `undefined`, the AllocSvr uses the id it saved earlier, or else the first cluster that answers. */
   readonly cluster: string | undefined;
-  readonly listen: string;
   /** The address that clients dial. If `undefined`, they dial `listen`. */
   readonly advertise: string | undefined;
   /** Failure domain; '' means none. */
@@ -89,12 +85,8 @@ export interface AllocConfig {
    * and numbers jump after such a stop.
    */
   readonly dataDir: string | undefined;
-  /** The address of the HTTP gateway. `undefined` if the gateway is disabled. */
-  readonly httpListen: string | undefined;
   /** How many AllocSvr processes to supervise. `undefined` if this process is itself the AllocSvr. */
   readonly workers: number | undefined;
-  /** The HTTP address for metrics and probes. `undefined` if the admin port is disabled. */
-  readonly adminListen: string | undefined;
   /** Explicitly allows ports without TLS to be reachable from other machines. */
   readonly insecure: boolean;
   /** `undefined` if TLS is disabled, in which case every caller may call every method. */
@@ -189,15 +181,14 @@ function leaseInFile({ lease, drift, leaseMargin }: StoreSettings, raw: unknown)
 
 function toStoreConfig(raw: StoreSettings): Omit<StoreConfig, 'leaseInFile'> {
   const advertised = advertisedAddresses(raw);
-  const { role, name, cluster, join, nodeId, listen, peerListen, members, geometry, raiseBy } = raw;
+  const { role, name, cluster, join, nodeId, members, geometry, raiseBy } = raw;
   return {
     role,
     name,
     cluster,
     join,
     nodeId,
-    listen,
-    peerListen,
+    ...listenAddressesOf('store', raw),
     members,
     geometry,
     lease: { leaseMs: leaseMsOf(raw), driftPpm: raw.drift, marginMs: raw.leaseMargin },
@@ -212,7 +203,6 @@ function toStoreConfig(raw: StoreSettings): Omit<StoreConfig, 'leaseInFile'> {
     heartbeatMs: raw.heartbeat,
     electionMinMs: raw.election,
     electionMaxMs: electionMaxOf(raw.election),
-    adminListen: raw.adminListen,
     insecure: raw.insecure,
     tls: toTls(raw.tls),
   };
@@ -223,7 +213,7 @@ function toAllocConfig(raw: AllocSettings): AllocConfig {
     role: 'alloc',
     name: raw.name,
     cluster: raw.cluster,
-    listen: raw.listen,
+    ...listenAddressesOf('alloc', raw),
     advertise: raw.advertise,
     zone: raw.zone,
     stores: raw.stores,
@@ -232,9 +222,7 @@ function toAllocConfig(raw: AllocSettings): AllocConfig {
     strict: raw.strict,
     limits: toLimits(raw.limits),
     dataDir: raw.dataDir === undefined ? undefined : resolve(raw.dataDir),
-    httpListen: raw.httpListen,
     workers: raw.workers,
-    adminListen: raw.adminListen,
     insecure: raw.insecure,
     tls: toTls(raw.tls),
   };

@@ -4,6 +4,7 @@ import { isWildcard } from '../model/address.js';
 import { checkGeometry } from '../model/geometry.js';
 import { checkElection, checkLeaseTerms, DEFAULT_LEASE_TERMS, defaultLeaseMsOf } from '../model/lease.js';
 import { invalid } from './fields.js';
+import { portKeysOf } from './ports.js';
 import { type AllocSettings, INITIAL_MEMBER_ID_MAX, HEARTBEATS_PER_ELECTION_MIN, SEED_STORES_MAX, type StoreSettings } from './schema.js';
 import { checkExposure } from './tls.js';
 import { checkWorkers } from './workers.js';
@@ -73,7 +74,7 @@ export const STORE_RULES: readonly Rule<StoreSettings>[] = [
   storeRule(['lease', 'election'], (settings) =>
     withKeyPrefix('lease', () => checkElection({ leaseMs: leaseMsOf(settings), electionMaxMs: electionMaxOf(settings.election) })),
   ),
-  ...(['listen', 'peerListen', 'adminListen'] as const).map((key) =>
+  ...portKeysOf('store').map((key) =>
     storeRule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) =>
       checkExposure({ key, address, isProtected: tls !== undefined }, insecure),
     ),
@@ -84,12 +85,12 @@ export const ALLOC_RULES: readonly Rule<AllocSettings>[] = [
   allocRule(['listen', 'advertise'], ({ listen, advertise }) => {
     if (advertise === undefined && isWildcard(listen)) throw invalid(`advertise: is required when listen is a wildcard, got listen ${listen}`);
   }),
-  ...(['listen', 'adminListen', 'httpListen'] as const).map((key) =>
+  ...portKeysOf('alloc').map((key) =>
     allocRule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) =>
       checkExposure({ key, address, isProtected: tls !== undefined }, insecure),
     ),
   ),
-  allocRule(['workers', 'name', 'listen', 'advertise', 'adminListen', 'httpListen', 'dataDir'], checkWorkers),
+  allocRule(['workers', 'name', 'advertise', 'dataDir', ...portKeysOf('alloc')], checkWorkers),
 ];
 
 /** The longest election timeout, given the shortest. */

@@ -8,6 +8,7 @@ import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.js';
 import { DEFAULT_LEASE_TERMS, DEFAULT_RENEW_EVERY_MS, DRIFT_MAX_PPM, LEASE_MAX_MS, LEASE_MIN_MS, MARGIN_MAX_MS } from '../model/lease.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, WRITE_TIMEOUT_MAX_MS, WRITE_TIMEOUT_MIN_MS } from '../model/stable.js';
 import * as fields from './fields.js';
+import { type ListenAddresses, type NodeRole, PORTS } from './ports.js';
 import { allocTls, storeTls } from './tls.js';
 
 /** The default size of a raise (the article's step). Anything above RAISE_BY_MAX would only waste numbers. */
@@ -89,11 +90,6 @@ const memberSchema = z.strictObject({
 
 const CLUSTER_KIND = { type: '32 hex digits', range: 'in quotes' };
 const DRIFT_KIND = { type: 'share', range: `0 to ${DRIFT_MAX_PPM / 10_000}%, or as ppm` };
-const adminListen = fields.listenField
-  .describe(
-    'The HTTP listen address for metrics and probes. Without `tls`, callers are not authenticated. If omitted, there is no admin port and no metrics are collected.',
-  )
-  .optional();
 const insecure = fields
   .booleanOr(false)
   .describe(
@@ -120,8 +116,7 @@ export const storeSchema = z.strictObject({
     .optionalInteger({ from: 1, to: NODE_ID_MAX })
     .describe("This store's Raft node id, which must appear under `members`. Required for an initial member."),
   dataDir: fields.pathField.describe('The directory for the log and state, on a disk that honours fsync. Each process needs its own.'),
-  listen: fields.listenField.describe('The listen address for AllocSvrs, clients and tools.'),
-  peerListen: fields.listenField.describe('The listen address for the other stores.'),
+  ...portFields('store'),
   advertise: fields.dialField
     .describe(
       "The address that callers dial to reach `listen`. It must equal this store's `address` under `members`. Required with `join: true`, or if that address is forwarded to a different host or port.",
@@ -176,7 +171,6 @@ export const storeSchema = z.strictObject({
   election: fields
     .durationOr(DEFAULT_ELECTION_MIN_MS, { fromMs: HEARTBEATS_PER_ELECTION_MIN })
     .describe('The minimum election timeout. The maximum is twice this value.'),
-  adminListen,
   insecure,
   tls: storeTls,
 });
@@ -189,7 +183,7 @@ export const allocSchema = z.strictObject({
       "The id of this AllocSvr's cluster. Stores of other clusters are treated as unreachable. Defaults to the id saved in `dataDir`, or else the first cluster that answers.",
     )
     .optional(),
-  listen: fields.listenField.describe('The listen address for clients.'),
+  ...portFields('alloc'),
   advertise: fields.dialField
     .describe('The address that clients dial to reach `listen`. Defaults to `listen`. Required if `listen` is a wildcard address.')
     .optional(),
@@ -217,17 +211,11 @@ export const allocSchema = z.strictObject({
       "The directory for the current store addresses, and for the counters after a clean stop without a successor. If omitted, each uid continues from its section's highest number after such a stop.",
     )
     .optional(),
-  httpListen: fields.listenField
-    .describe(
-      'The listen address of the HTTP/JSON gateway, which serves every uid. With `tls` it accepts the same callers as `listen`. If omitted, there is no gateway.',
-    )
-    .optional(),
   workers: fields
     .optionalInteger({ from: 1, to: WORKERS_MAX })
     .describe(
       'Runs this many AllocSvr processes under one supervisor. They are named NAME-1, NAME-2 and so on, and use consecutive ports starting at the configured ones. If omitted, this process is the AllocSvr.',
     ),
-  adminListen,
   insecure,
   tls: allocTls,
 });
@@ -241,4 +229,12 @@ export type AllocSettings = z.infer<typeof allocSchema>;
 
 export function toLimits({ burst, ...others }: z.infer<typeof limitsSchema>): QuotaLimits & AdvanceLimits {
   return { ...others, burstMs: burst };
+}
+
+function portFields<Role extends NodeRole>(role: Role) {
+  const entries = Object.entries(PORTS[role]).map(([key, { isOptional, description }]) => {
+    const field = fields.listenField.describe(description);
+    return [key, isOptional ? field.optional() : field];
+  });
+  return Object.fromEntries(entries) as { [Key in keyof ListenAddresses<Role>]: z.ZodType<ListenAddresses<Role>[Key]> };
 }

@@ -45,9 +45,7 @@ const peer = z.strictObject({
 
 export const allocTls = z
   .strictObject({ ...files, tokens })
-  .describe(
-    'Enables mutual TLS on `listen`, `adminListen` and `httpListen`, and for connections to the stores. The files are reloaded when they change.',
-  )
+  .describe('Enables mutual TLS on all ports, and for connections to the stores. The files are reloaded when they change.')
   .optional();
 
 export const storeTls = z
@@ -66,7 +64,7 @@ function absolute({ ca, cert, key }: TlsFiles): TlsFiles {
 }
 
 /** One address that a node listens on. */
-interface Listener {
+interface Port {
   /** The config key that sets the address. */
   readonly key: string;
   /** `undefined` if the listener is disabled. */
@@ -79,7 +77,7 @@ interface Listener {
  * Throws INVALID_ARGUMENT if a non-loopback listener has no TLS and the file does not set `insecure`. Any host that
  * reaches a plaintext port can take numbers or, on a store, take part in the cluster.
  */
-export function checkExposure({ key, address, isProtected }: Listener, isInsecure: boolean): void {
+export function checkExposure({ key, address, isProtected }: Port, isInsecure: boolean): void {
   if (isInsecure || address === undefined || isProtected || isLoopback(address)) return;
   throw fields.invalid(`${key}: others can reach ${address} and nothing protects it: it needs tls, or insecure: true, or an address on loopback`);
 }

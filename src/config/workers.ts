@@ -2,15 +2,13 @@ import { join } from 'node:path';
 import { SeqError } from '../base/errors.js';
 import { splitAddress } from '../model/address.js';
 import { parseName } from '../model/ids.js';
+import { type ListenAddresses, listenAddressesOf, portKeysOf } from './ports.js';
 
 /** The settings from which each worker's own name, ports and data directory are derived. */
-interface WorkerSettings {
+interface WorkerSettings extends ListenAddresses<'alloc'> {
   readonly workers: number | undefined;
   readonly name: string;
-  readonly listen: string;
   readonly advertise?: string | undefined;
-  readonly adminListen?: string | undefined;
-  readonly httpListen?: string | undefined;
   readonly dataDir?: string | undefined;
 }
 
@@ -20,14 +18,12 @@ export function workerConfig<Config extends WorkerSettings>(config: Config, work
   if (workers === undefined || worker < 1 || worker > workers)
     throw new SeqError('INVALID_ARGUMENT', `worker must be in [1, ${workers ?? 0}] according to the config, got ${worker}`);
   const workerName = `${name}-${worker}`;
-  const shifted = (address: string | undefined): string | undefined => (address === undefined ? undefined : offsetPort(address, worker - 1));
+  const shifted = (address: string): string => offsetPort(address, worker - 1);
   return {
     ...config,
     name: workerName,
-    listen: offsetPort(config.listen, worker - 1),
-    advertise: shifted(config.advertise),
-    adminListen: shifted(config.adminListen),
-    httpListen: shifted(config.httpListen),
+    ...listenAddressesOf('alloc', config, shifted),
+    advertise: config.advertise && shifted(config.advertise),
     dataDir: dataDir === undefined ? undefined : join(dataDir, workerName),
     workers: undefined,
   };
@@ -39,7 +35,7 @@ export function checkWorkers(config: WorkerSettings): void {
   if (workers === undefined) return;
   parseName(workerConfig(config, workers).name, "name, with a worker's number,");
   const last = workers - 1;
-  const firstPorts = (['listen', 'adminListen', 'httpListen'] as const).flatMap((key) => {
+  const firstPorts = portKeysOf('alloc').flatMap((key) => {
     const port = config[key] === undefined ? 0 : splitAddress(config[key]).port;
     return port === 0 ? [] : [{ key, port }];
   });

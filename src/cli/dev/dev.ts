@@ -29,7 +29,7 @@ import {
   CONSOLE,
   DEFAULT_STORES,
   HTTP_PROXY,
-  httpListenerOf,
+  gatewayListenerOf,
   layOut,
   newRecord,
   parseRecord,
@@ -134,7 +134,12 @@ async function runCluster(
   backends.ports = () => portsOf((alloc) => alloc);
   const onBug = (error: unknown): void => output.talk(`error: the console failed, which is a bug: ${messageOf(error)}`);
   const playground = await openPlayground({ port: ports[CONSOLE] ?? 0, endpoints: stores, geometry: record.geometry, supervisor, clock, onBug });
-  const httpProxy = await TcpProxy.open({ port: ports[HTTP_PROXY] ?? 0, clock, homePage: playground.url, targets: () => portsOf(httpListenerOf) });
+  const httpProxy = await TcpProxy.open({
+    port: ports[HTTP_PROXY] ?? 0,
+    clock,
+    homePage: playground.url,
+    targets: () => portsOf((name) => gatewayListenerOf(name, 'httpListen')),
+  });
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
   const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {

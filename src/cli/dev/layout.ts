@@ -1,5 +1,6 @@
 import { stringify } from 'yaml';
 import { SeqError, show } from '../../base/errors.js';
+import { GATEWAY_PORTS } from '../../config/ports.js';
 import type { NodeSpec } from '../../daemon/supervisor.js';
 import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
 import { DEFAULT_PORT } from '../connection.js';
@@ -20,6 +21,7 @@ const PORTS_TRIED_MAX = 500;
 /** The start of the kernel's ephemeral range. A client that dials such a port could connect to itself. */
 const EPHEMERAL_PORTS_FROM = 32_768;
 const HOST = '127.0.0.1';
+const GATEWAY_KEYS = Object.keys(GATEWAY_PORTS) as (keyof typeof GATEWAY_PORTS)[];
 
 /** The content of cluster.json in the data directory. */
 export interface ClusterRecord {
@@ -123,7 +125,7 @@ export function configOf(
           name: node.name,
           listen,
           adminListen,
-          httpListen: addressOf(httpListenerOf(node.name)),
+          ...Object.fromEntries(GATEWAY_KEYS.map((key) => [key, addressOf(gatewayListenerOf(node.name, key))])),
           dataDir: cluster.dataDir,
           stores: stores.map(({ name }) => addressOf(name)),
         }
@@ -152,12 +154,12 @@ function nodesOf(role: NodeSpec['role'], count: number): NodeSpec[] {
   return Array.from({ length: count }, (_, index) => ({ name: `${role}-${index + 1}`, role, id: index + 1 }));
 }
 
-/** Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41 for gateways. */
+/** Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41, 61 and so on for gateways. */
 function listenersOf(node: NodeSpec): { readonly listener: string; readonly offset: number }[] {
   if (node.role === 'alloc') {
     return [
       { listener: node.name, offset: 20 + node.id },
-      { listener: httpListenerOf(node.name), offset: 40 + node.id },
+      ...GATEWAY_KEYS.map((key, index) => ({ listener: gatewayListenerOf(node.name, key), offset: 40 + 20 * index + node.id })),
     ];
   }
   return [
@@ -166,9 +168,9 @@ function listenersOf(node: NodeSpec): { readonly listener: string; readonly offs
   ];
 }
 
-/** Returns the listener name of an AllocSvr's HTTP gateway. */
-export function httpListenerOf(alloc: string): string {
-  return `${alloc}-http`;
+/** Returns the listener name of a gateway port of an AllocSvr, such as `alloc-1-http`. */
+export function gatewayListenerOf(alloc: string, key: keyof typeof GATEWAY_PORTS): string {
+  return `${alloc}-${key.replace('Listen', '')}`;
 }
 
 function peerListenerOf(node: NodeSpec): string {
