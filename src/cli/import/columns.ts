@@ -40,7 +40,9 @@ const SEQUENCE_NAMES = /^(?:biz_?(?:tag|type)|seq(?:uence)?_?name)$/;
 /** Names that often describe a row instead of identifying it. */
 const WEAK_NAMES = /^(?:id|key|tag|slug|uuid|e_?mail|name|owner.*|tenant.*)$/;
 /** Unknown names that may identify a row. */
-const ID_NAMES = /(?:^|_)(?:id|uid|uuid|guid|key|no|code|sku)$/;
+const ID_NAMES = /(?:^|_)(?:id|uid|uuid|guid|pk|key|no|code|sku|phone|mobile)$/;
+/** Unknown names that never identify a row. */
+const LABEL_NAMES = /^(?:title|label|nickname|display_name|desc|memo)$/;
 /** The optional column in which a query states how many rows it has. */
 const EXPECTED_ROWS = 'expected_rows';
 /** How many names of a header an error lists. */
@@ -101,10 +103,11 @@ export function requireNoRival(
   kind: CounterKind,
 ): void {
   const names = header.map(normalizeName);
-  for (const [at, name] of names.entries()) {
+  const sampleAt = (at: number): Sample => ({ at, name: names[at] ?? '', value: firstRow[at] ?? '' });
+  for (const at of names.keys()) {
     if (at === columns.uid || at === columns.seq) continue;
-    const other = { name, value: firstRow[at] ?? '' };
-    const role = rivalsName(other, names[columns.uid] ?? '', kind) ? 'uid' : rivalsNumber(other, names[columns.seq] ?? '') ? 'seq' : undefined;
+    const other = sampleAt(at);
+    const role = rivalsName(other, sampleAt(columns.uid), kind) ? 'uid' : rivalsNumber(other, sampleAt(columns.seq)) ? 'seq' : undefined;
     if (role === undefined) continue;
     const listWith = (chosen: number): string => {
       const found = { ...columns, [role]: chosen };
@@ -115,25 +118,31 @@ export function requireNoRival(
   }
 }
 
-/** A column's normalised name, and its value in the first row of data. */
+/** A column's index, its normalised name, and its value in the first row of data. */
 interface Sample {
+  readonly at: number;
   readonly name: string;
   readonly value: string;
 }
 
-function rivalsName({ name, value }: Sample, chosen: string, kind: CounterKind): boolean {
-  if (chosen === kind || SEQUENCE_NAMES.test(chosen) || (kind === 'uid' && !/^\d*$/.test(value))) return false;
-  const isWeak = WEAK_NAMES.test(chosen);
+function rivalsName({ at, name, value }: Sample, chosen: Sample, kind: CounterKind): boolean {
+  if (chosen.name === kind || SEQUENCE_NAMES.test(chosen.name) || (kind === 'uid' && !/^\d+$/.test(value))) return false;
+  // As text, a `customer` may be a name, whereas a `customer_id` identifies.
+  const isWeak = WEAK_NAMES.test(chosen.name) || (kind === 'key' && !/(?:id|no|key)$/.test(chosen.name));
   if (name === 'id') return !(isWeak ? /^[01]$/ : /^\d+$/).test(value);
-  if (OTHER_NAMES.test(name) || isKnown(SEQ_NAMES, name)) return false;
-  return isKnown(KEY_NAMES, name) || ID_NAMES.test(name) || (isWeak && (kind === 'uid' || isName(value)));
+  if (OTHER_NAMES.test(name) || LABEL_NAMES.test(name) || isKnown(SEQ_NAMES, name)) return false;
+  if (isKnown(KEY_NAMES, name) || ID_NAMES.test(name)) return true;
+  // Digits to the right of a key are usually a setting of its counter.
+  return isWeak && (kind === 'uid' || isName(value) || at < chosen.at);
 }
 
-/** `seq` beats a `value`, and `max_id` beats an unknown name, but a name of the next rank is too close to rule out. */
-function rivalsNumber({ name, value }: Sample, chosen: string): boolean {
+function rivalsNumber({ name, value }: Sample, chosen: Sample): boolean {
   const mayBeNumber = isKnown(SEQ_NAMES, name) ? !isName(value) : /^\d+$/.test(value);
-  if (!mayBeNumber || OTHER_NAMES.test(name) || isKnown(KEY_NAMES, name)) return false;
-  return rankOf(SEQ_NAMES, name) <= rankOf(SEQ_NAMES, chosen) + 1;
+  if (!mayBeNumber || isKnown(KEY_NAMES, name) || name === EXPECTED_ROWS) return false;
+  // A first column that starts at 1 may only number the rows, whatever its name.
+  if (chosen.at === 0 && chosen.value === '1') return true;
+  // `seq` beats a `value`, and `max_id` beats an unknown name, but a name of the next rank is too close to rule out.
+  return !OTHER_NAMES.test(name) && rankOf(SEQ_NAMES, name) <= rankOf(SEQ_NAMES, chosen.name) + 1;
 }
 
 /** Assumes the order uid, number for a table without a header. Throws INVALID_ARGUMENT above three columns. */

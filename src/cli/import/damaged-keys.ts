@@ -9,13 +9,22 @@ const DAMAGES: readonly (readonly [pattern: RegExp, why: string])[] = [
   [/^-?\d(?:[.,]\d+e[+-]?|e[+-])\d+$/i, 'looks like a number that a spreadsheet has rounded'],
   [/^-?\d+[.,]0+$|^\d{1,3}(?:[,' \u00a0\u202f]\d{3})+$/, 'looks like a number that was reformatted'],
   [
-    new RegExp(`^(?:\\d\\d?-${MONTH}(?:-\\d+)?|${MONTH}-\\d\\d|\\d\\d?([/.])\\d\\d?\\1\\d{4}|\\d\\d?/\\d\\d?/\\d\\d|\\d\\d?月\\d\\d?日)$`),
+    new RegExp(
+      `^(?:\\d\\d?-${MONTH}(?:-\\d+)?|${MONTH}-\\d\\d|\\d\\d?([/.])\\d\\d?\\1\\d{4}|\\d\\d?/\\d\\d?/\\d\\d|\\d{4}/[1-9]/\\d\\d?|\\d\\d?月\\d\\d?日)$`,
+    ),
     'looks like text that a spreadsheet has made a date',
   ],
+  [/^\d{4}-\d\d-\d\d 00:00:00$|^\d\d?:\d\d:00 [AP]M$/, 'looks like text that a spreadsheet has made a time'],
   [/^(?:=.*\P{L}|TRUE|FALSE|#{3,}|#N\/A|#[A-Z/0]+[!?])$/u, "looks like a spreadsheet's formula or its result"],
-  [/^['‘“]|^(?:`.*`|b'.*'|ObjectId\(.*\)|\\x(?:[\da-f]{2})+)$/, 'seems to be wrapped in quotes or escapes that are not part of it'],
+  [
+    /^['‘“\t]|^(?:`.*`|b'.*'|ObjectId\(.*\)|\\x(?:[\da-f]{2})+)$|\\u[\da-fA-F]{4}|&(?:amp|quot|#\d+);/,
+    'seems to be wrapped in quotes or escapes that are not part of it',
+  ],
   [/\?(?![\w-]+=)/, 'has a question mark, which is what a client prints for a character outside its character set'],
-  [new RegExp(`[ÂÃÄÅÎÏÐÑØÙ]${CONTINUATION}|[à-ï]${CONTINUATION}{2}|ð${CONTINUATION}{3}`), 'looks like UTF-8 that was read as Latin-1'],
+  [
+    new RegExp(`[ÂÃÄÅÎÏÐÑØÙ]${CONTINUATION}|[à-ï]${CONTINUATION}{2}|ð${CONTINUATION}{3}|√[©®§°∂º±ü]`),
+    'looks like UTF-8 that was read in another encoding',
+  ],
   [/^[\u200b\u200e\u200f\u202a-\u202e]|[\u200b\u200e\u200f\u202a-\u202e]$/, 'begins or ends with an invisible character'],
   [/(?:\.\.\.|…)$/, 'looks shortened'],
 ];
@@ -23,7 +32,7 @@ const DAMAGES: readonly (readonly [pattern: RegExp, why: string])[] = [
 /** Damage that one key can show by chance. It stops an import only if all keys that it could affect show it. */
 const COLUMN_DAMAGES: readonly { readonly affects: RegExp; readonly shows: (key: string) => boolean; readonly why: string }[] = [
   {
-    affects: /^[1-9]\d{15,19}$/,
+    affects: /^[1-9]\d{15,}$/,
     // A spreadsheet keeps 15 digits, and JavaScript prints up to 17.
     shows: (key) => /^\d{15}0+$/.test(key) || (key.length > 17 && String(Number(key)) === key),
     why: 'seems to have lost its last digits in a spreadsheet or a script, like every long number in this column',

@@ -8,6 +8,7 @@ import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
 import { connect, counterOf } from '../commands/seq.js';
 import type { ConnectionArgs, CounterName } from '../connection.js';
 import { print } from '../output.js';
+import { recordImport } from '../snapshot/import-record.js';
 import { confirm, type Streams } from '../terminal.js';
 import type { CounterKind } from './columns.js';
 import { type Pair, type SourceCounter, SourceCounters } from './counters.js';
@@ -73,6 +74,8 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
     await readAll(tables, state);
     if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
     if (mode === 'apply') {
+      state.begin('advanced');
+      await recordImport({ client, counters: state.counters, margin }, args, voices);
       await inBatches(state, 'advanced', async (counter) => state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)));
       // The source may have issued more numbers in the meantime.
       if (source.type !== 'files') await readAll(tables, state);

@@ -37,6 +37,10 @@ const TABLES: readonly (readonly [text: string | Buffer, expected: readonly stri
   ['id,user_id,seq\n4f1c-9a,u-1,5\n', 'two columns may be the key'],
   ['name,owner,seq\norder,ada,5\n', 'two columns may be the key'],
   ['handle,name,seq\nada,Ada,5\n', 'two columns may be the key'],
+  ['imei,name,seq\n490154203237518,Ada,5\n', 'two columns may be the key'],
+  ['customer,series,last_no\nacme,INV-A,5\n', 'two columns may be the key'],
+  ['seq,name,current\n1,order,5\n', 'two columns may be the number'],
+  ['uuid,title,seq\n4f1c-9a,General,5\n', ['4f1c-9a']],
   ['doc_id,customer,seq\n17,acme,5\n', 'two columns may be the key'],
 
   ['1541815603606036480,5\n1541815603606030000,5\n', ['1541815603606036480', '1541815603606030000']],
@@ -52,6 +56,7 @@ const DAMAGED_KEYS = [
   ['1.54182E+18', '1,54182E+18', '1E+18', '1.54182E18', '13800138000.0', '13,800,138,000', '1541815603606030000', '1541815603606036500'],
   ['1-Mar', 'Mar-26', '3/1/2026', '01.03.2026', '3月1日', 'TRUE', '#NAME?', '#N/A', '="0071"'],
   ["'order'", "'0071", "b'order'", 'ObjectId(65f1)', '\\x6f72', '??', 'room/?', 'M?ller', 'cafÃ©', 'è®¢å\u008d•', 'order\u200b', 'a-long-na...'],
+  ['2026/3/1', '2026-03-01 00:00:00', '12:30:00 AM', '\t0071', '\\u8ba2', 'A&amp;B', 'caf√©', '138001380001234000000000'],
 ].flat();
 
 describe('a table of keys', () => {

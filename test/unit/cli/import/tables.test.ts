@@ -44,6 +44,7 @@ const TABLES: readonly (readonly [what: string, text: string | Buffer, comes: Re
   ['a row of totals', 'uid,seq\n42,5000\nTotal,5000\n', { refused: "list:3: 'Total' is not a uid: remove the row of totals" }],
 
   ['a row id, a known name and text', 'id,user_id,name,last_seq\n17,42,Ada,5000\n18,43,Bo,7000\n', TWO],
+  ['an empty name', 'user_id,name,last_seq\n42,,5000\n43,Bo,7000\n', TWO],
   ['an id and text', 'id,title,seq\n42,General,5000\n43,Random,7000\n', TWO],
   ['other ids beside uid and seq', 'device_id,uid,seq,value\n9,42,5000,1\n9,43,7000,1\n', TWO],
   [
