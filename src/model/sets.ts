@@ -19,6 +19,8 @@ export interface SetEntry {
   readonly isConfirmed?: boolean;
   /** The clusters that served the range before this one, newest first. */
   readonly formerClusterIds?: readonly string[];
+  /** Tells the set from a cluster founded anew under its id (model/identity.ts). Absent if none is known. */
+  readonly foundingId?: string;
 }
 
 /**
@@ -97,7 +99,7 @@ export function keySetOf({ home, sets }: SetMap): SetEntry | undefined {
   return sets.find(({ name }) => name === home);
 }
 
-function checkEntry({ name, firstUid, lastUid, seeds, clusterId, formerClusterIds = [] }: SetEntry): void {
+function checkEntry({ name, firstUid, lastUid, seeds, clusterId, formerClusterIds = [], foundingId = clusterId }: SetEntry): void {
   parseName(name, 'set name');
   if (firstUid < 0n || lastUid > UID_MAX || firstUid > lastUid)
     throw invalid(`set ${name} needs 0 <= firstUid <= lastUid <= ${UID_MAX}, got ${firstUid}..${lastUid}`);
@@ -105,7 +107,7 @@ function checkEntry({ name, firstUid, lastUid, seeds, clusterId, formerClusterId
   for (const seed of seeds) if (!isDialable(seed)) throw invalid(`a seed of set ${name} must be host:port, got ${show(seed)}`);
   if (formerClusterIds.length > LINEAGE_MAX)
     throw invalid(`set ${name} has at most ${LINEAGE_MAX} former cluster ids, got ${formerClusterIds.length}`);
-  for (const id of [clusterId, ...formerClusterIds]) {
+  for (const id of [clusterId, foundingId, ...formerClusterIds]) {
     if (!/^[0-9a-f]{32}$/.test(id)) throw invalid(`the cluster id of set ${name} must be 32 hex digits, got ${show(id)}`);
   }
 }

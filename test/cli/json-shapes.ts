@@ -122,6 +122,7 @@ const SET_MAP = {
       seeds: ['text'],
       clusterId: 'text',
       isConfirmed: 'boolean?',
+      foundingId: 'text?',
       'formerClusterIds?': ['text'],
     },
   ],

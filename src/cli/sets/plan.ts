@@ -1,4 +1,5 @@
 import { optional, SeqError } from '../../base/errors.js';
+import { foundingMismatch } from '../../model/identity.js';
 import { checkSetChange, keySetOf, LINEAGE_MAX, LINK_LEVEL, parseSetMap, SEEDS_MAX, type SetEntry, type SetMap } from '../../model/sets.js';
 
 type UidRange = Pick<SetEntry, 'firstUid' | 'lastUid'>;
@@ -6,6 +7,7 @@ type UidRange = Pick<SetEntry, 'firstUid' | 'lastUid'>;
 /** What a running set says about itself. A range never moves, so it identifies the set's entry in any map. */
 export interface SetReport extends UidRange {
   readonly clusterId: string;
+  readonly foundingId?: string | undefined;
   /** The clusters that it was restored from, newest first. */
   readonly lineage: readonly string[];
   readonly isRehearsal: boolean;
@@ -69,10 +71,10 @@ export function planSetAdd(input: SetAddInput): SetChange {
   const homeName = copies[0]?.home || input.homeName;
   const known = sets.get(name);
   const link = (report: SetReport, entry: Pick<SetEntry, 'name' | 'seeds'>): void => {
+    const { firstUid, lastUid, clusterId, foundingId } = report;
     const former = idsOf(report, entries, input.replaces).slice(1, LINEAGE_MAX + 1);
-    const proof = canLink ? { isConfirmed: true, ...optional('formerClusterIds', former.length === 0 ? undefined : former) } : {};
-    const { firstUid, lastUid, clusterId } = report;
-    sets.set(entry.name, { name: entry.name, firstUid, lastUid, seeds: entry.seeds, clusterId, ...proof });
+    const proof = { isConfirmed: true, ...optional('foundingId', foundingId), ...(former.length === 0 ? {} : { formerClusterIds: former }) };
+    sets.set(entry.name, { name: entry.name, firstUid, lastUid, seeds: entry.seeds, clusterId, ...(canLink ? proof : {}) });
   };
 
   if (added.clusterId === home.clusterId && entries.length === 0)
@@ -80,7 +82,7 @@ export function planSetAdd(input: SetAddInput): SetChange {
   for (const { map } of [added, contacted, home]) requireSuccessor(home, keySetOf(map), { input, entries });
   for (const entry of entries) if (entry.name === name) requireSuccessor(added, entry, { input, entries });
   for (const { entry, report } of canLink ? answers : []) {
-    if (report === undefined || !entries.every((other) => other.name !== entry.name || isSuccessor(report, other, idsOf(report, entries)))) continue;
+    if (report === undefined || !entries.every((other) => other.name !== entry.name || isProven(report, other, entries))) continue;
     link(report, sets.get(entry.name) ?? entry);
   }
   // The seeds that other sets know of a restored home set are those of its predecessor.
@@ -99,7 +101,7 @@ export function planSetAdd(input: SetAddInput): SetChange {
 /** The sets that answered and belong to this map, and not to another deployment that now has their addresses. */
 function membersOf({ answers, home }: SetAddInput): SetReport[] {
   return answers.flatMap(({ entry, report }) => {
-    if (report === undefined || !isSuccessor(report, entry, idsOf(report, report.map.sets))) return [];
+    if (report === undefined || !isProven(report, entry, report.map.sets)) return [];
     return isSameRange(keySetOf(report.map) ?? home, home) ? [report] : [];
   });
 }
@@ -110,16 +112,16 @@ function requireSuccessor(
   entry: SetEntry | undefined,
   { input, entries }: { readonly input: SetAddInput; readonly entries: readonly SetEntry[] },
 ): void {
-  if (entry === undefined || entry.clusterId === report.clusterId) return;
+  if (entry === undefined) return;
   const fact = `set ${entry.name} is ${entry.firstUid}..${entry.lastUid} of cluster ${entry.clusterId}`;
+  const advice = `if its counters are above every number of that cluster, give --replaces ${entry.clusterId}`;
+  if (isFoundedAnew(report, entry) && input.replaces !== entry.clusterId)
+    throw invalid(`${fact}, which was founded anew on empty data directories: restore a snapshot, or, ${advice}`);
+  if (entry.clusterId === report.clusterId) return;
   if (!isSameRange(entry, report))
     throw invalid(`${fact}, but cluster ${report.clusterId} has other uids: the name is taken, or a set belongs to another map already`);
-  if (!isSuccessor(report, entry, idsOf(report, [entry, ...entries], input.replaces))) {
-    throw invalid(
-      `${fact}, and cluster ${report.clusterId} cannot prove that it was restored from it; ` +
-        `if its counters are above every number of that cluster, give --replaces ${entry.clusterId}`,
-    );
-  }
+  if (!idsOf(report, [entry, ...entries], input.replaces).includes(entry.clusterId))
+    throw invalid(`${fact}, and cluster ${report.clusterId} cannot prove that it was restored from it; ${advice}`);
   if (input.home.level < LINK_LEVEL)
     throw invalid(`${fact}, and linking its successor needs cluster level ${LINK_LEVEL} in the home set: see 'seqctl cluster level'`);
   if (input.answers.some((answer) => answer.report?.clusterId === entry.clusterId))
@@ -134,9 +136,13 @@ function idsOf(report: SetReport, entries: readonly SetEntry[], replaces?: strin
   return [...new Set([...ids, ...own.flatMap(({ clusterId, formerClusterIds = [] }) => (ids.includes(clusterId) ? formerClusterIds : []))])];
 }
 
-/** Also true for the entry's own cluster. `ids` is the result of idsOf(). */
-function isSuccessor(report: SetReport, entry: SetEntry, ids: readonly string[]): boolean {
-  return !report.isRehearsal && isSameRange(entry, report) && ids.includes(entry.clusterId);
+/** Whether the set is the entry's cluster or its successor. `entries` may record an operator's earlier --replaces. */
+function isProven(report: SetReport, entry: SetEntry, entries: readonly SetEntry[]): boolean {
+  return isSameRange(entry, report) && !isFoundedAnew(report, entry) && idsOf(report, entries).includes(entry.clusterId);
+}
+
+function isFoundedAnew({ clusterId, foundingId, lineage }: SetReport, entry: SetEntry): boolean {
+  return entry.foundingId !== undefined && foundingMismatch(entry, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined;
 }
 
 function isSameRange(one: UidRange, other: UidRange): boolean {
@@ -145,8 +151,8 @@ function isSameRange(one: UidRange, other: UidRange): boolean {
 
 /** Compares what a set at the given cluster level can store. The order of seeds does not matter. */
 export function isSameMap(one: SetMap, other: SetMap, level: number): boolean {
-  const entryText = ({ name, firstUid, lastUid, clusterId, seeds, isConfirmed = false }: SetEntry): string =>
-    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ${level >= LINK_LEVEL && isConfirmed}`;
+  const entryText = ({ name, firstUid, lastUid, clusterId, seeds, isConfirmed = false, foundingId }: SetEntry): string =>
+    `${name} ${firstUid} ${lastUid} ${clusterId} ${[...seeds].sort().join(',')} ${level < LINK_LEVEL ? '' : `${isConfirmed} ${foundingId}`}`;
   const text = ({ version, home, sets }: SetMap): string => `${version} ${home} ${sets.map(entryText).join(' ')}`;
   return text(one) === text(other);
 }
@@ -164,9 +170,10 @@ export function findSetProblems(own: SetReport, answers: readonly SetAnswer[]): 
   return answers.flatMap((answer) => {
     const { entry, report } = answer;
     const set = entry.name;
-    const isMember = report !== undefined && isSuccessor(report, entry, idsOf(report, report.map.sets));
-    const isUnsafe = isMember && report.servesKeys && set !== own.map.home;
-    const problem = isUnsafe
+    const isMember = report !== undefined && isProven(report, entry, report.map.sets);
+    const servesKeysToo = isMember && report.servesKeys && set !== own.map.home;
+    const isUnsafe = servesKeysToo || (report !== undefined && isFoundedAnew(report, entry));
+    const problem = servesKeysToo
       ? `serves keys too, so their numbers can repeat those of the home set ${own.map.home}`
       : problemOf(own, answer, isMember);
     return problem === undefined ? [] : [{ set, problem: `set ${set} ${problem}`, isUnsafe }];
@@ -175,6 +182,7 @@ export function findSetProblems(own: SetReport, answers: readonly SetAnswer[]): 
 
 function problemOf(own: SetReport, { entry, report, error }: SetAnswer, isMember: boolean): string | undefined {
   if (report === undefined) return `cannot be checked at its seeds ${entry.seeds.join(',')}: ${error}`;
+  if (isFoundedAnew(report, entry)) return 'was founded anew on empty data directories, so its numbers repeat: stop it and restore a snapshot';
   if (!isMember) {
     const effect = entry.isConfirmed ? 'clients refuse it' : 'clients still accept it, because the entry is not confirmed';
     return `is cluster ${entry.clusterId} in the map, but its seeds lead to cluster ${report.clusterId}, which is no proven successor: ${effect}`;

@@ -36,6 +36,7 @@ export async function fetchSetReport(finder: StoreFinder): Promise<SetReport & {
     const table = tableFromWire(routing);
     return {
       clusterId,
+      foundingId: table.foundingId,
       lineage: table.formerClusterIds ?? [],
       isRehearsal,
       level: best.store.level ?? 0,

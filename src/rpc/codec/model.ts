@@ -130,8 +130,9 @@ export function policyFromWire(wire: log.Policy | undefined): Policy {
 }
 
 export function setMapToWire({ version, home, sets }: SetMap): common.SetMap {
-  const entries = sets.map(({ seeds, isConfirmed = false, formerClusterIds = [], ...set }) => ({
+  const entries = sets.map(({ seeds, isConfirmed = false, formerClusterIds = [], foundingId = '', ...set }) => ({
     ...set,
+    foundingId,
     seeds: [...seeds],
     isConfirmed,
     formerClusterIds: [...formerClusterIds],
@@ -142,8 +143,9 @@ export function setMapToWire({ version, home, sets }: SetMap): common.SetMap {
 /** Throws INVALID_ARGUMENT unless the map is valid and its version is at least 1. */
 export function setMapFromWire(wire: common.SetMap | undefined): SetMap {
   if (wire === undefined) throw protocolError('a set map is missing');
-  const sets = wire.sets.map(({ isConfirmed, formerClusterIds, ...set }) => ({
+  const sets = wire.sets.map(({ isConfirmed, formerClusterIds, foundingId, ...set }) => ({
     ...set,
+    ...optional('foundingId', foundingId === '' ? undefined : foundingId),
     ...optional('isConfirmed', isConfirmed || undefined),
     ...optional('formerClusterIds', formerClusterIds.length === 0 ? undefined : formerClusterIds),
   }));

@@ -115,6 +115,14 @@ describe('planSetAdd', () => {
     expect(plan(second, { home: reportOf(HOME, map), added: reportOf(second, home.map) }).type).to.equal('copyOnly');
   });
 
+  it('links a set that was founded anew under its old id only with --replaces', () => {
+    const home = reportOf(HOME, mapOf(4, HOME, { ...WEST, foundingId: idOf('5') }));
+    const added = reportOf(WEST, NO_SETS, { foundingId: idOf('6') });
+    expect(() => plan(WEST, { home, added })).to.throw('founded anew');
+    expect(plan(HOME, { home, added: home, answers: [answerOf(home.map.sets[1]!, added)] }).type).to.equal('copyOnly');
+    expect(plan(WEST, { home, added, replaces: WEST.clusterId }).map).to.deep.equal(mapOf(5, HOME, { ...WEST, foundingId: idOf('6') }));
+  });
+
   it('never links a rehearsal, even with --replaces', () => {
     const rehearsal = { isRehearsal: true, lineage: [] };
     expect(() => plan(NEW_WEST, { added: reportOf(NEW_WEST, NO_SETS, rehearsal), replaces: WEST.clusterId })).to.throw('is a rehearsal');
@@ -152,6 +160,11 @@ describe('findSetProblems', () => {
 
   it('calls a member that serves keys unsafe', () => {
     const [found] = findSetProblems(own, [answerOf(WEST, reportOf(NEW_WEST, NO_SETS, { servesKeys: true }))]);
+    expect(found).to.include({ set: 'west', isUnsafe: true });
+  });
+
+  it('calls a set that was founded anew unsafe', () => {
+    const [found] = findSetProblems(own, [answerOf({ ...WEST, foundingId: idOf('5') }, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))]);
     expect(found).to.include({ set: 'west', isUnsafe: true });
   });
 

@@ -17,7 +17,7 @@ import { A, B, StubNode, StubPlacement } from './placement-fixture.js';
 
 const CALL = { timeoutMs: 5_000 };
 const ELECTION_MAX_MS = 1_000;
-const UNCONFIRMED = { isConfirmed: false, formerClusterIds: [] };
+const UNCONFIRMED = { isConfirmed: false, formerClusterIds: [], foundingId: '' };
 const HOME = { ...UNCONFIRMED, name: 'main', firstUid: 0n, lastUid: 699n, seeds: ['s1:1'], clusterId: CLUSTER_ID };
 const WEST = { ...UNCONFIRMED, name: 'west', firstUid: 700n, lastUid: 799n, seeds: ['w1:1'], clusterId: 'd'.repeat(32) };
 

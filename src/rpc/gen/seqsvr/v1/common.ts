@@ -205,6 +205,8 @@ export interface SetEntry {
   isConfirmed: boolean;
   /** The clusters that served the range before this one, newest first. From cluster level 3. */
   formerClusterIds: string[];
+  /** The founding id of the set's routing table. Empty if none is known. From cluster level 3. */
+  foundingId: string;
 }
 
 /**
@@ -1245,7 +1247,16 @@ export const SetMap: MessageFns<SetMap> = {
 };
 
 function createBaseSetEntry(): SetEntry {
-  return { name: "", firstUid: 0n, lastUid: 0n, seeds: [], clusterId: "", isConfirmed: false, formerClusterIds: [] };
+  return {
+    name: "",
+    firstUid: 0n,
+    lastUid: 0n,
+    seeds: [],
+    clusterId: "",
+    isConfirmed: false,
+    formerClusterIds: [],
+    foundingId: "",
+  };
 }
 
 export const SetEntry: MessageFns<SetEntry> = {
@@ -1276,6 +1287,9 @@ export const SetEntry: MessageFns<SetEntry> = {
     }
     for (const v of message.formerClusterIds) {
       writer.uint32(58).string(v!);
+    }
+    if (message.foundingId !== "") {
+      writer.uint32(66).string(message.foundingId);
     }
     return writer;
   },
@@ -1347,6 +1361,14 @@ export const SetEntry: MessageFns<SetEntry> = {
             }
 
             message.formerClusterIds.push(reader.string());
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.foundingId = reader.string();
             continue;
           }
         }
