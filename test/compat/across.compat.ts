@@ -111,6 +111,8 @@ for (const isReleased of [false, true]) {
       expect(problems).to.deep.equal([]);
       // Whoever saves it, the file has the whole state, which the program of the nodes can read.
       expect((await side.own.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
+      // 0.1.0 cannot read the key slots of a new cluster.
+      if (hasKeys(release)) expect((await side.foreign.ok(`snapshot verify ${cluster.path('t.snap')}`))['verdict']).to.equal('OK');
     });
 
     function run(seqctl: Seqctl, { line, isLocal }: Step) {

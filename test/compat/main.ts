@@ -5,19 +5,24 @@ import { messageOf } from '../../src/base/errors.js';
 import { projectRoot } from '../project-root.js';
 import { RELEASE_VARIABLE, releasedProgram, RELEASES, sourceOf } from './released.js';
 
-const USAGE = `npm run compat -- [--release VERSION] [--only TEXT] [--sections N]
+const USAGE = `npm run compat -- [--release VERSION] [--only TEXT | --short] [--sections N]
 
 Runs this program beside each release: its data, clients, commands and nodes. Ends with a table of the cases.
   --release   ${RELEASES.map(({ version }) => version).join(' or ')}. Default: all
   --only      the cases whose names have this text in them. Default: all
+  --short     what the CI gate runs: all but the suites of 0.2.0 that its upgrade and backup suites mostly cover
   --sections  how many the cluster has that is upgraded, at least 3. Default: 300; the default geometry has 42950
   --help      this`;
+
+/** The suites that --short omits. */
+const OMITTED = /^0\.2\.0: (data of|the data folder|nodes of the released)/;
 
 /** The command itself. Returns its exit code. */
 async function main(args: readonly string[]): Promise<number> {
   const options = {
     release: { type: 'string' },
     only: { type: 'string' },
+    short: { type: 'boolean', default: false },
     sections: { type: 'string' },
     help: { type: 'boolean', default: false },
   } as const;
@@ -28,6 +33,7 @@ async function main(args: readonly string[]): Promise<number> {
   }
   if (values.sections !== undefined && !(Number.isSafeInteger(Number(values.sections)) && Number(values.sections) >= 3))
     throw new Error(`--sections must be a whole number from 3 on, got ${values.sections}`);
+  if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
   const releases = RELEASES.filter(({ version }) => values.release === undefined || values.release === version);
   if (releases.length === 0) throw new Error(`--release must name a release, got ${values.release}`);
   // Build now, so that the time of the first case does not include it.
@@ -37,6 +43,7 @@ async function main(args: readonly string[]): Promise<number> {
     return 0;
   }
   const env = { ...process.env, SEQSVR_COMPAT_SECTIONS: values.sections, [RELEASE_VARIABLE]: values.release };
+  if (values.short) return runMocha(['--grep', OMITTED.source, '--invert'], env);
   return runMocha(values.only === undefined ? [] : ['--fgrep', values.only, '--fail-zero'], env);
 }
 

@@ -1,9 +1,10 @@
 import { runProgram, type TestCluster } from '../jepsen/cluster.js';
-import { pause } from '../jepsen/until.js';
+import { pause, until } from '../jepsen/until.js';
 
 /** Between two looks at the cluster, in ms. */
 const LOOK_EVERY_MS = 500;
 const HEALTHY_LIMIT_MS = 60_000;
+const DRAINED_LIMIT_MS = 600_000;
 
 /** The steps of docs/upgrade.md, each by the command that an operator types. */
 export interface Roll {
@@ -24,6 +25,18 @@ export async function replaceStores(roll: Roll): Promise<void> {
 /** All AllocSvrs, one after another. */
 export async function replaceAllocs(roll: Roll): Promise<void> {
   for (const name of roll.cluster.allocNames) await replace(roll, name);
+}
+
+/** All AllocSvrs, each drained first: a release may not hand off all sections within the time that a stop allows. */
+export async function drainAndReplaceAllocs(roll: Roll): Promise<void> {
+  for (const name of roll.cluster.allocNames) {
+    await seqctl(roll, 'alloc', 'drain', name, '--no-wait');
+    await until(`${name} is drained`, DRAINED_LIMIT_MS, async () => {
+      await pause(LOOK_EVERY_MS);
+      return (await roll.cluster.sectionsOf(name, name)).length === 0 || undefined;
+    });
+    await replace(roll, name);
+  }
 }
 
 /** A clean stop, a start with the other program, and then nothing until the cluster is healthy. */

@@ -8,6 +8,7 @@ const PACE_MS = 200;
 /** In this many calls of a caller one takes a range, and one asks where the counter stands. */
 const ROUND_CALLS = 10;
 const RANGE_COUNT = 3;
+const SWEEP_BATCH = 1_000;
 const REST_LIMIT_MS = 30_000;
 
 /** The history records uids only, so key N stands in it as uid KEY_BASE + N, which no set serves. */
@@ -79,13 +80,16 @@ export class UpgradeLoad {
     }
   }
 
-  /** One number for each of these uids, by one `nextMany` of the client that was named first. */
-  async sweep(uids: readonly bigint[]): Promise<void> {
-    const pending = uids.map((uid) => this.#history.begin({ client: 'sweep', call: 'next', uid, count: 1 }));
-    const items = await this.#callers[0]!.nextMany(uids);
-    for (const [at, item] of items.entries()) {
-      if (typeof item === 'bigint') pending[at]!.numbers(item, item);
-      else pending[at]!.failed(item);
+  /** One number for each of these uids, by `nextMany` of the client that was named first. */
+  async sweep(all: readonly bigint[]): Promise<void> {
+    for (let from = 0; from < all.length; from += SWEEP_BATCH) {
+      const uids = all.slice(from, from + SWEEP_BATCH);
+      const pending = uids.map((uid) => this.#history.begin({ client: 'sweep', call: 'next', uid, count: 1 }));
+      const items = await this.#callers[0]!.nextMany(uids);
+      for (const [at, item] of items.entries()) {
+        if (typeof item === 'bigint') pending[at]!.numbers(item, item);
+        else pending[at]!.failed(item);
+      }
     }
   }
 

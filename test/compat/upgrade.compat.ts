@@ -13,7 +13,7 @@ import { pause } from '../jepsen/until.js';
 import { figure } from './figure.js';
 import { ReaderLoad } from './reader-load.js';
 import { clientOf, describeEachRelease, hasKeys, type Released, releasedOrSkip } from './released.js';
-import { replaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from './rolling.js';
+import { drainAndReplaceAllocs, replaceStores, type Roll, seqctl, untilHealthy } from './rolling.js';
 import { jumpsOf, keysAsUids, UpgradeLoad } from './upgrade-load.js';
 
 /** `npm run compat -- --sections N` says another number: 42950 is the default geometry. */
@@ -35,10 +35,10 @@ interface Level {
 
 /** One story on one cluster, by the steps of docs/upgrade.md. Clients of both versions call on the same uids all the time. */
 describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load', function (release) {
-  this.timeout(600_000);
+  this.timeout(1_800_000);
   this.bail(true);
-  /** One in every section, called on between the steps alone. */
-  const quietUids = Array.from({ length: SECTIONS }, (_, section) => BigInt(section * UIDS_PER_SECTION + 1));
+  /** Two uids of every section, called only between the steps. One is called twice, so that a fallback to the section's maximum shows as a jump. */
+  const quietUids = Array.from({ length: SECTIONS }, (_, section) => [1, 3, 3].map((slot) => BigInt(section * UIDS_PER_SECTION + slot))).flat();
   const history = new History();
   let released: Released;
   let cluster: TestCluster;
@@ -83,7 +83,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       await expectHeldBack(cluster.allocNames);
       // A key that 0.1.0 does not know.
       for (const name of cluster.allocNames) cluster.editConfig(name, (file) => ({ ...file, cluster: cluster.clusterId }));
-      await replaceAllocs(newer);
+      await drainAndReplaceAllocs(newer);
       await seqctl(newer, 'cluster', 'version');
     });
     expect((await level()).level).to.equal(release.level);
@@ -93,7 +93,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   it('rolls back before the level rises, without a failed call or a jump', async function () {
     await measured(this, async () => {
       for (const name of cluster.allocNames) cluster.editConfig(name, (file) => ({ ...file, cluster: undefined }));
-      await replaceAllocs(older);
+      await drainAndReplaceAllocs(older);
       await replaceStores(older);
       await seqctl(older, 'cluster', 'version');
     });
@@ -102,7 +102,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   it('upgrades again and raises the level, without a failed call or a jump', async function () {
     await measured(this, async () => {
       await replaceStores(newer);
-      await replaceAllocs(newer);
+      await drainAndReplaceAllocs(newer);
       expect((await level()).hold?.reason).to.include('a week of trial');
       await seqctl(newer, 'cluster', 'level', 'release');
       await seqctl(newer, 'cluster', 'level', 'raise', '--yes');
