@@ -1,3 +1,4 @@
+import { OPERATIONS } from '../model/operation.js';
 import type { Choose, Command } from './command.js';
 import type { Streams } from './terminal.js';
 
@@ -39,7 +40,7 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
   seq: {
     summary: 'Allocate and read sequence numbers',
     load: async () => (await import('./commands/seq.js')).seqCommand,
-    subcommands: ['next', 'current', 'stable', 'tail'],
+    subcommands: [...Object.keys(OPERATIONS), 'next-many', 'tail'],
     seeAlso: ['route show', 'bench'],
   },
   cluster: {

@@ -6,9 +6,9 @@ import type { Random } from '../base/random.js';
 import type { UnderWay } from '../base/under-way.js';
 import { parseCount, parseSeq } from '../model/ids.js';
 import { longestMs } from '../model/lease.js';
+import { RANGE_COUNT_MAX } from '../model/operation.js';
 import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../rpc/codec/exchange.js';
-import { RANGE_COUNT_MAX } from '../rpc/limits.js';
 import type { Calls } from './calls.js';
 import {
   type CallOptions,

@@ -6,7 +6,7 @@ import type { Span } from '../base/tracing.js';
 import { splitAddress } from '../model/address.js';
 import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
-import { RESERVATION_ID_BYTES_MAX } from '../rpc/limits.js';
+import { RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import { clientTransport, grpcTransport, type Transport } from '../rpc/transport.js';
 

@@ -1,59 +1,111 @@
 import { optional, SeqError } from '../base/errors.js';
-import type { Counter, SeqClient } from '../client/client.js';
+import type { CallOptions, Counter, SeqClient } from '../client/client.js';
+import { checked, type Cost, costOf, type OperationOf, OPERATIONS, type OperationType } from '../model/operation.js';
 import { routeRowsOf, type RoutingTable } from '../model/routing.js';
-import type { Cost } from '../rpc/auth/authenticator.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import * as fields from './fields.js';
-import { type Fields, NO_FIELDS, readFields, type ValuesOf } from './fields.js';
-import { ROUTES_PER_PAGE_MAX } from './limits.js';
+import { COUNT_SCHEMA, type Field, type Fields, type JsonSchema, NO_FIELDS, objectSchema, readFields, SEQ_SCHEMA, type ValuesOf } from './fields.js';
 import { errorBody } from './response.js';
 
-const NO_NUMBER: Cost = { opCount: 1, numberCount: 0 };
-const ONE_NUMBER: Cost = { opCount: 1, numberCount: 1 };
-const RESERVE_FIELDS = { id: fields.idField, floor: fields.floorField, strict: fields.strictField };
-const SETTLE_FIELDS = { id: fields.idField, seq: fields.storedSeqField, strict: fields.strictField };
-const STABLE_FIELDS = { after: fields.afterField, waitMs: fields.waitMsField, strict: fields.strictField };
 const EXAMPLE_ID = '7f9c24e8-3b12-4fef-91e0-56a2d5a24c11';
+/** The examples for readers use other counters, because a plain number would delay their stable numbers. */
+const PLAIN_EXAMPLE = { uid: '42', key: 'inbox/ada' };
+const READER_EXAMPLE = { uid: '43', key: 'inbox/bob' };
+
+/** How HTTP offers each operation. An entry yields one endpoint for uids and one for keys. */
+const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> } = {
+  next: {
+    doc: 'Allocates the next number, or `count` consecutive numbers. Safe to retry: a lost response causes a gap, never a duplicate.',
+    fields: { count: fields.countField, floor: fields.floorField },
+    schemaNames: { uid: 'Sequence', key: 'KeySequence' },
+    response: { seq: { ...SEQ_SCHEMA, description: 'The last allocated number; equal to `last`.' }, first: SEQ_SCHEMA, last: SEQ_SCHEMA },
+    example: { ...PLAIN_EXAMPLE, body: { count: 5 }, answer: { seq: '5', first: '1', last: '5' } },
+    run: async ({ counter, count, floor }, options) => {
+      const { first, last } = await counter.nextRange(count, { ...options, floor });
+      return { seq: last, first, last };
+    },
+  },
+  current: {
+    doc: 'Returns the last allocated number without allocating one. It is an upper bound for a key, and for a uid that got no number since a takeover.',
+    fields: { floor: fields.floorField },
+    schemaNames: { uid: 'CurrentSequence', key: 'CurrentKeySequence' },
+    response: { seq: SEQ_SCHEMA, exact: { type: 'boolean', description: 'If false, `seq` is an upper bound. Always false for a key.' } },
+    example: { ...PLAIN_EXAMPLE, body: {}, answer: { seq: '5', exact: true }, answerForKey: { seq: '5', exact: false } },
+    run: async ({ counter, floor }, options) => {
+      const { seq, exact } = await counter.current({ ...options, floor });
+      return { seq, exact };
+    },
+  },
+  advance: {
+    doc: 'Advances the counter, so that its next number is above `to`. It never moves back, so a retry is harmless.',
+    fields: { to: fields.toField },
+    isNeverStrict: true,
+    schemaNames: { uid: 'AdvancedUid', key: 'AdvancedKey' },
+    response: { seq: { ...SEQ_SCHEMA, description: 'The resulting value of the counter; at least `to`.' } },
+    example: { ...PLAIN_EXAMPLE, body: { to: '5000' }, answer: { seq: '5000' } },
+    run: async ({ counter, to }, options) => ({ seq: await counter.advance(to, options) }),
+  },
+  reserve: {
+    doc: 'Allocates a number for a record, and keeps the stable number below it until it is settled or expires. A retry with the same `id` returns the same number.',
+    fields: { id: fields.idField, floor: fields.floorField },
+    schemaNames: { uid: 'Reservation', key: 'KeyReservation' },
+    response: {
+      id: { type: 'string' },
+      seq: SEQ_SCHEMA,
+      lastsMs: {
+        ...COUNT_SCHEMA,
+        description:
+          'The record must be visible within this time, counted from when `id` was FIRST sent. If it is 0, store nothing and use a new id.',
+      },
+    },
+    example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { id: EXAMPLE_ID, seq: '1', lastsMs: 9_900 } },
+    run: async ({ counter, id, floor }, options) => {
+      const { seq, lastsMs } = await counter.reserve({ ...options, id, floor });
+      return { id, seq, lastsMs: Math.floor(lastsMs) };
+    },
+  },
+  settle: {
+    doc: 'Ends a reservation, at any gateway. Call it only if the record is certainly committed or certainly never will be.',
+    fields: { id: fields.idField, seq: fields.storedSeqField },
+    omitsCounter: true,
+    schemaNames: { uid: 'Settlement', key: 'Settlement' },
+    response: {
+      outcome: {
+        type: 'string',
+        enum: ['inTime', 'late', 'unknown'],
+        description:
+          '`inTime`: every reader will see the record. `late`: reserve with a new id and store the record again. ' +
+          '`unknown`: the owner does not know the id, so the record was in time only if it was committed within `lastsMs`.',
+      },
+    },
+    example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { outcome: 'inTime' } },
+    run: async ({ counter, id, seq }, options) => ({ outcome: await counter.settle(id, { ...options, ...optional('seq', seq) }) }),
+  },
+  stable: {
+    doc: 'Returns the number up to which no record can still appear. Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
+    fields: { after: fields.afterField, waitMs: fields.waitMsField },
+    schemaNames: { uid: 'Stability', key: 'KeyStability' },
+    response: {
+      stable: {
+        ...SEQ_SCHEMA,
+        description: 'No record at or below this number can still appear. At least `after`. Absent if the owner does not know yet.',
+      },
+      latest: { ...SEQ_SCHEMA, description: 'No number above this one has been allocated.' },
+      latestStableInMs: { ...COUNT_SCHEMA, description: '`latest` is stable this long after the response arrived, whatever happens to the owner.' },
+    },
+    optionalInResponse: ['stable'],
+    example: { ...READER_EXAMPLE, body: { after: '0', waitMs: 1_000 }, answer: { stable: '1', latest: '1', latestStableInMs: 0 } },
+    run: async ({ counter, after, waitMs }, options, call) => {
+      const waited = waitMs === 0 ? undefined : await call.longPoll((signal) => counter.stability({ ...options, after, waitMs, signal }));
+      const answer = waited ?? (await counter.stability({ ...options, after }));
+      return { ...optional('stable', answer.stable), latest: answer.latest, latestStableInMs: Math.ceil(answer.latestStableInMs) };
+    },
+  },
+};
 
 /** The API endpoints with their paths, fields and handlers. /openapi.json is generated from this table. */
 export const ENDPOINTS: readonly Endpoint[] = [
-  endpoint({
-    method: 'POST',
-    path: '/v1/uids/{uid}:next',
-    name: 'next',
-    doc: 'Allocates the next number of a uid, or `count` consecutive numbers. Safe to retry: a lost response causes a gap, never a duplicate.',
-    rpc: '/seqsvr.v1.SeqService/Next',
-    isCall: true,
-    pathFields: { uid: fields.uidField },
-    queryFields: NO_FIELDS,
-    bodyFields: { count: fields.countField, floor: fields.floorField, strict: fields.strictField },
-    responseSchema: 'Sequence',
-    example: { path: { uid: '42' }, body: { count: 5 }, answer: { uid: '42', seq: '5', first: '1', last: '5' } },
-    costOf: ({ count = 1 }) => ({ opCount: 1, numberCount: count }),
-    run: async ({ uid, count, floor, strict }, { backend, limits }) => {
-      const options = { ...limits(), ...optional('floor', floor), ...optional('strict', strict) };
-      const { first, last } = await backend().client.nextRange(uid, count ?? 1, options);
-      return { uid, seq: last, first, last };
-    },
-  }),
-  endpoint({
-    method: 'GET',
-    path: '/v1/uids/{uid}',
-    name: 'current',
-    doc: 'Returns the last number allocated for a uid without allocating one. If `exact` is false, it is an upper bound because nothing was allocated since the section changed owner.',
-    rpc: '/seqsvr.v1.SeqService/Current',
-    isCall: true,
-    pathFields: { uid: fields.uidField },
-    queryFields: { floor: fields.floorField, strict: fields.strictQueryField },
-    responseSchema: 'CurrentSequence',
-    example: { path: { uid: '42' }, answer: { uid: '42', seq: '5', exact: true } },
-    costOf: () => NO_NUMBER,
-    run: async ({ uid, floor, strict }, { backend, limits }) => {
-      const options = { ...limits(), ...optional('floor', floor), ...optional('strict', strict) };
-      const { seq, exact } = await backend().client.current(uid, options);
-      return { uid, seq, exact };
-    },
-  }),
+  ...(Object.keys(OPERATIONS) as OperationType[]).flatMap((type) => [operationEndpoint(type, 'uid'), operationEndpoint(type, 'key')]),
   endpoint({
     method: 'POST',
     path: '/v1/uids:nextMany',
@@ -65,57 +117,11 @@ export const ENDPOINTS: readonly Endpoint[] = [
     queryFields: NO_FIELDS,
     bodyFields: { uids: fields.uidsField, strict: fields.strictField },
     responseSchema: 'SequenceList',
-    example: {
-      path: {},
-      body: { uids: ['7', '8', '7'] },
-      answer: {
-        items: [
-          { uid: '7', seq: '1' },
-          { uid: '8', seq: '1' },
-          { uid: '7', seq: '2' },
-        ],
-      },
-    },
-    costOf: ({ uids: { length } }) => ({ opCount: length, numberCount: length }),
-    run: async ({ uids, strict }, { backend, limits }) => {
-      const items = await backend().client.nextMany(uids, { ...limits(), ...optional('strict', strict) });
+    example: { path: {}, body: { uids: ['7', '7'] }, answer: { items: ['1', '2'].map((seq) => ({ uid: '7', seq })) } },
+    run: async ({ uids, strict }, call) => {
+      call.charge(costOf({ type: 'next' }, uids.length));
+      const items = await call.backend().client.nextMany(uids, optionsOf(strict, call));
       return { items: items.map((item, at) => ({ uid: uids[at], ...itemBody(item) })) };
-    },
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/keys:next',
-    name: 'nextKey',
-    doc: 'Allocates the next number of a key, or `count` consecutive numbers. Keys may share a counter, which causes gaps but never duplicates.',
-    rpc: '/seqsvr.v1.SeqService/NextKey',
-    isCall: true,
-    pathFields: NO_FIELDS,
-    queryFields: NO_FIELDS,
-    bodyFields: { key: fields.keyField, count: fields.countField, floor: fields.floorField, strict: fields.strictField },
-    responseSchema: 'KeySequence',
-    example: { path: {}, body: { key: 'inbox/ada', count: 1 }, answer: { key: 'inbox/ada', seq: '1', first: '1', last: '1' } },
-    costOf: ({ count = 1 }) => ({ opCount: 1, numberCount: count }),
-    run: async ({ key, count = 1, ...values }, call) => {
-      const { first, last } = await call.backend().client.key(key).nextRange(count, optionsOf(values, call));
-      return { key, seq: last, first, last };
-    },
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/keys:current',
-    name: 'currentKey',
-    doc: 'Returns an upper bound of the last number allocated for a key, without allocating one. `exact` is always false.',
-    rpc: '/seqsvr.v1.SeqService/CurrentKey',
-    isCall: true,
-    pathFields: NO_FIELDS,
-    queryFields: NO_FIELDS,
-    bodyFields: { key: fields.keyField, floor: fields.floorField, strict: fields.strictField },
-    responseSchema: 'CurrentKeySequence',
-    example: { path: {}, body: { key: 'inbox/ada' }, answer: { key: 'inbox/ada', seq: '1', exact: false } },
-    costOf: () => NO_NUMBER,
-    run: async ({ key, ...values }, call) => {
-      const { seq, exact } = await call.backend().client.key(key).current(optionsOf(values, call));
-      return { key, seq, exact };
     },
   }),
   endpoint({
@@ -129,130 +135,12 @@ export const ENDPOINTS: readonly Endpoint[] = [
     queryFields: NO_FIELDS,
     bodyFields: { keys: fields.keysField, strict: fields.strictField },
     responseSchema: 'KeySequenceList',
-    example: {
-      path: {},
-      body: { keys: ['inbox/ada', 'invoice-2026'] },
-      answer: {
-        items: [
-          { key: 'inbox/ada', seq: '2' },
-          { key: 'invoice-2026', seq: '1' },
-        ],
-      },
-    },
-    costOf: ({ keys: { length } }) => ({ opCount: length, numberCount: length }),
-    run: async ({ keys, ...values }, call) => {
-      const items = await call.backend().client.nextManyKeys(keys, optionsOf(values, call));
+    example: { path: {}, body: { keys: ['orders', 'invoices'] }, answer: { items: ['orders', 'invoices'].map((key) => ({ key, seq: '1' })) } },
+    run: async ({ keys, strict }, call) => {
+      call.charge(costOf({ type: 'next' }, keys.length));
+      const items = await call.backend().client.nextManyKeys(keys, optionsOf(strict, call));
       return { items: items.map((item, at) => ({ key: keys[at], ...itemBody(item) })) };
     },
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/keys:advance',
-    name: 'advanceKey',
-    doc: 'Advances the counter of a key, so that its next number is above `to`. It never moves back, so a retry is harmless.',
-    rpc: '/seqsvr.v1.SeqService/AdvanceKey',
-    isCall: true,
-    pathFields: NO_FIELDS,
-    queryFields: NO_FIELDS,
-    bodyFields: { key: fields.keyField, to: fields.toField },
-    responseSchema: 'AdvancedKey',
-    example: { path: {}, body: { key: 'inbox/ada', to: '5000' }, answer: { key: 'inbox/ada', seq: '5000' } },
-    costOf: () => NO_NUMBER,
-    run: async ({ key, to }, { backend, limits }) => ({ key, seq: await backend().client.key(key).advance(to, limits()) }),
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/uids/{uid}:reserve',
-    name: 'reserve',
-    doc: 'Allocates a number for a record, and keeps the stable number of the uid below it until it is settled or expires. A retry with the same `id` returns the same number.',
-    rpc: '/seqsvr.v1.SeqService/Reserve',
-    isCall: true,
-    pathFields: { uid: fields.uidField },
-    queryFields: NO_FIELDS,
-    bodyFields: RESERVE_FIELDS,
-    responseSchema: 'Reservation',
-    example: { path: { uid: '43' }, body: { id: EXAMPLE_ID }, answer: { uid: '43', id: EXAMPLE_ID, seq: '1', lastsMs: 9_900 } },
-    costOf: () => ONE_NUMBER,
-    run: async ({ uid, ...values }, call) => ({ uid, ...(await reserve(call.backend().client.uid(uid), values, call)) }),
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/uids/{uid}:settle',
-    name: 'settle',
-    doc: 'Ends a reservation of a uid, at any gateway. Call it only if the record is certainly committed or certainly never will be.',
-    rpc: '/seqsvr.v1.SeqService/Settle',
-    isCall: true,
-    pathFields: { uid: fields.uidField },
-    queryFields: NO_FIELDS,
-    bodyFields: SETTLE_FIELDS,
-    responseSchema: 'Settlement',
-    example: { path: { uid: '43' }, body: { id: EXAMPLE_ID }, answer: { outcome: 'inTime' } },
-    costOf: () => NO_NUMBER,
-    run: ({ uid, ...values }, call) => settle(call.backend().client.uid(uid), values, call),
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/uids/{uid}:stable',
-    name: 'stable',
-    doc: 'Returns the number up to which no record of a uid can still appear. Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
-    rpc: '/seqsvr.v1.SeqService/Stable',
-    isCall: true,
-    pathFields: { uid: fields.uidField },
-    queryFields: NO_FIELDS,
-    bodyFields: STABLE_FIELDS,
-    responseSchema: 'Stability',
-    example: { path: { uid: '43' }, body: { after: '0', waitMs: 1_000 }, answer: { uid: '43', stable: '1', latest: '1', latestStableInMs: 0 } },
-    costOf: () => NO_NUMBER,
-    run: async ({ uid, ...values }, call) => ({ uid, ...(await stable(call.backend().client.uid(uid), values, call)) }),
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/keys:reserve',
-    name: 'reserveKey',
-    doc: 'Allocates a number for a record, and keeps the stable number of the key below it until it is settled or expires. A retry with the same `id` returns the same number.',
-    rpc: '/seqsvr.v1.SeqService/Reserve',
-    isCall: true,
-    pathFields: NO_FIELDS,
-    queryFields: NO_FIELDS,
-    bodyFields: { key: fields.keyField, ...RESERVE_FIELDS },
-    responseSchema: 'KeyReservation',
-    example: { path: {}, body: { key: 'inbox/bob', id: EXAMPLE_ID }, answer: { key: 'inbox/bob', id: EXAMPLE_ID, seq: '1', lastsMs: 9_900 } },
-    costOf: () => ONE_NUMBER,
-    run: async ({ key, ...values }, call) => ({ key, ...(await reserve(call.backend().client.key(key), values, call)) }),
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/keys:settle',
-    name: 'settleKey',
-    doc: 'Ends a reservation of a key, at any gateway. Call it only if the record is certainly committed or certainly never will be.',
-    rpc: '/seqsvr.v1.SeqService/Settle',
-    isCall: true,
-    pathFields: NO_FIELDS,
-    queryFields: NO_FIELDS,
-    bodyFields: { key: fields.keyField, ...SETTLE_FIELDS },
-    responseSchema: 'Settlement',
-    example: { path: {}, body: { key: 'inbox/bob', id: EXAMPLE_ID }, answer: { outcome: 'inTime' } },
-    costOf: () => NO_NUMBER,
-    run: ({ key, ...values }, call) => settle(call.backend().client.key(key), values, call),
-  }),
-  endpoint({
-    method: 'POST',
-    path: '/v1/keys:stable',
-    name: 'stableKey',
-    doc: 'Returns the number up to which no record of a key can still appear. Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
-    rpc: '/seqsvr.v1.SeqService/Stable',
-    isCall: true,
-    pathFields: NO_FIELDS,
-    queryFields: NO_FIELDS,
-    bodyFields: { key: fields.keyField, ...STABLE_FIELDS },
-    responseSchema: 'KeyStability',
-    example: {
-      path: {},
-      body: { key: 'inbox/bob', after: '0', waitMs: 1_000 },
-      answer: { key: 'inbox/bob', stable: '1', latest: '1', latestStableInMs: 0 },
-    },
-    costOf: () => NO_NUMBER,
-    run: async ({ key, ...values }, call) => ({ key, ...(await stable(call.backend().client.key(key), values, call)) }),
   }),
   endpoint({
     method: 'GET',
@@ -274,7 +162,7 @@ export const ENDPOINTS: readonly Endpoint[] = [
         ],
       },
     },
-    run: ({ fromSection = 0, limit = ROUTES_PER_PAGE_MAX }, { backend }) => {
+    run: ({ fromSection, limit }, { backend }) => {
       const table = backend().table();
       if (table === undefined) throw new SeqError('UNAVAILABLE', 'this node has no routing table yet', { definite: true });
       const { version, geometry } = table;
@@ -285,24 +173,61 @@ export const ENDPOINTS: readonly Endpoint[] = [
   }),
 ];
 
-async function reserve(counter: Counter, { id, ...values }: ValuesOf<typeof RESERVE_FIELDS>, call: GatewayCall): Promise<object> {
-  const { seq, lastsMs } = await counter.reserve({ ...optionsOf(values, call), id });
-  return { id, seq, lastsMs: Math.floor(lastsMs) };
+interface OperationSpec<Type extends OperationType> {
+  readonly doc: string;
+  /** A field for each argument of the operation. */
+  readonly fields: { readonly [Name in Exclude<keyof OperationOf<Type, Counter>, 'type' | 'counter'>]: Field<OperationOf<Type, Counter>[Name]> };
+  /** Set if the operation does not take `strict`. */
+  readonly isNeverStrict?: true;
+  /** Set if the response does not repeat the uid or key. */
+  readonly omitsCounter?: true;
+  readonly schemaNames: { readonly uid: string; readonly key: string };
+  /** The properties of the response, apart from the uid or key. */
+  readonly response: Readonly<Record<string, JsonSchema>>;
+  readonly optionalInResponse?: readonly string[];
+  readonly example: { readonly uid: string; readonly key: string; readonly body: object; readonly answer: object; readonly answerForKey?: object };
+  readonly run: (operation: OperationOf<Type, Counter>, options: CallOptions, call: GatewayCall) => Promise<object>;
 }
 
-async function settle(counter: Counter, { id, seq, ...values }: ValuesOf<typeof SETTLE_FIELDS>, call: GatewayCall): Promise<object> {
-  return { outcome: await counter.settle(id, { ...optionsOf(values, call), ...optional('seq', seq) }) };
+/** A uid is part of the path. A key may be any text, so it is part of the body. */
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- It ties the spec to the operation that is passed to it.
+function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' | 'key'): Endpoint {
+  const spec: OperationSpec<Type> = OPERATION_SPECS[type];
+  const { example } = spec;
+  const isUid = kind === 'uid';
+  const isGet = isUid && type === 'current';
+  const others: Fields = { ...spec.fields, ...(spec.isNeverStrict ? {} : { strict: isGet ? fields.strictQueryField : fields.strictField }) };
+  const named = <Value>(value: Value) => (spec.omitsCounter ? {} : { [kind]: value });
+  return endpoint<Fields, Fields, Fields>({
+    method: isGet ? 'GET' : 'POST',
+    path: isUid ? `/v1/uids/{uid}${isGet ? '' : `:${type}`}` : `/v1/keys:${type}`,
+    name: isUid ? type : `${type}Key`,
+    doc: spec.doc,
+    rpc: `/seqsvr.v1.SeqService/${OPERATIONS[type].methods[kind]}`,
+    isCall: true,
+    pathFields: isUid ? { uid: fields.uidField } : NO_FIELDS,
+    queryFields: isGet ? others : NO_FIELDS,
+    ...(isGet ? {} : { bodyFields: isUid ? others : { key: fields.keyField, ...others } }),
+    responseSchema: spec.schemaNames[kind],
+    definition: objectSchema({ ...named(isUid ? fields.UID_SCHEMA : fields.KEY_SCHEMA), ...spec.response }, spec.optionalInResponse),
+    example: {
+      path: isUid ? { uid: example.uid } : {},
+      ...(isGet ? {} : { body: isUid ? example.body : { key: example.key, ...example.body } }),
+      answer: { ...named(example[kind]), ...(isUid ? example.answer : (example.answerForKey ?? example.answer)) },
+    },
+    run: async ({ [kind]: name, strict, ...values }, call) => {
+      const { client } = call.backend();
+      const counter = isUid ? client.uid(name as bigint) : client.key(name as string);
+      // The type of `spec.fields` guarantees that the values are the arguments of this operation.
+      const operation = checked({ type, counter, ...values } as OperationOf<Type, Counter>);
+      call.charge(costOf(operation));
+      return { ...named(name), ...(await spec.run(operation, optionsOf(strict as boolean | undefined, call), call)) };
+    },
+  });
 }
 
-async function stable(counter: Counter, { after = 0n, waitMs = 0, ...values }: ValuesOf<typeof STABLE_FIELDS>, call: GatewayCall): Promise<object> {
-  const options = { ...optionsOf(values, call), after };
-  const waited = waitMs === 0 ? undefined : await call.longPoll((signal) => counter.stability({ ...options, waitMs, signal }));
-  const answer = waited ?? (await counter.stability(options));
-  return { ...optional('stable', answer.stable), latest: answer.latest, latestStableInMs: Math.ceil(answer.latestStableInMs) };
-}
-
-function optionsOf({ floor, strict }: { readonly floor?: bigint | undefined; readonly strict: boolean | undefined }, call: GatewayCall) {
-  return { ...call.limits(), ...optional('floor', floor), ...optional('strict', strict) };
+function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions {
+  return { ...call.limits(), ...optional('strict', strict) };
 }
 
 function itemBody(item: bigint | SeqError): object {
@@ -311,7 +236,7 @@ function itemBody(item: bigint | SeqError): object {
 
 /** What the gateway needs from its node. */
 export interface Backend {
-  readonly client: Pick<SeqClient, 'nextRange' | 'nextMany' | 'current' | 'uid' | 'key' | 'nextManyKeys'>;
+  readonly client: Pick<SeqClient, 'uid' | 'key' | 'nextMany' | 'nextManyKeys'>;
   /** Returns the node's newest routing table, or `undefined` if it has none yet. */
   readonly table: () => RoutingTable | undefined;
   /** Charges a call to a quota. Throws RESOURCE_EXHAUSTED if the quota is used up. */
@@ -362,6 +287,8 @@ interface EndpointInfo {
   readonly isCall: boolean;
   /** The name of the response schema in SCHEMAS. */
   readonly responseSchema: string;
+  /** The response schema, if the endpoint defines it itself. */
+  readonly definition?: JsonSchema;
   /** Omitted if the response is too long to show. */
   readonly example?: Example;
 }
@@ -381,15 +308,13 @@ interface EndpointSpec<Path extends Fields, Query extends Fields, Body extends F
   readonly pathFields: Path;
   readonly queryFields: Query;
   readonly bodyFields?: Body;
-  /** The quota cost of a request. Omitted if the equivalent gRPC method is free. */
-  readonly costOf?: (values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>) => Cost;
   readonly run: (values: ValuesOf<Path> & ValuesOf<Query> & ValuesOf<Body>, call: GatewayCall) => object | Promise<object>;
 }
 
 export function endpoint<Path extends Fields, Query extends Fields, Body extends Fields = typeof NO_FIELDS>(
   spec: EndpointSpec<Path, Query, Body>,
 ): Endpoint {
-  const { run, costOf, ...rest } = spec;
+  const { run, ...rest } = spec;
   return {
     ...rest,
     bodyFields: spec.bodyFields,
@@ -397,9 +322,7 @@ export function endpoint<Path extends Fields, Query extends Fields, Body extends
       const path = readFields(spec.pathFields, raw.path, 'the path');
       const query = readFields(spec.queryFields, raw.query, 'the query');
       const body = readFields(spec.bodyFields ?? (NO_FIELDS as Body), raw.body, 'the body');
-      const values = { ...path, ...query, ...body };
-      if (costOf !== undefined) call.charge(costOf(values));
-      return run(values, call);
+      return run({ ...path, ...query, ...body }, call);
     },
   };
 }

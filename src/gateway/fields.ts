@@ -2,7 +2,7 @@ import { SeqError, show } from '../base/errors.js';
 import { SECTIONS_MAX } from '../model/geometry.js';
 import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../model/ids.js';
 import { KEY_BYTES_MAX, parseKey } from '../model/keys.js';
-import { RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../rpc/limits.js';
+import { RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../model/operation.js';
 import { GATEWAY_LIMITS, ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.js';
 
 /** JSON Schema in the dialect of OpenAPI 3.1. */
@@ -33,6 +33,7 @@ const UID_PATTERN = '^(0|[1-9]\\d{0,19})$';
 export const UID_SCHEMA: JsonSchema = { type: 'string', pattern: UID_PATTERN, description: `A decimal number in [0, ${UID_MAX}].` };
 export const SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: SEQ_PATTERN, description: `A decimal number in [0, ${SEQ_MAX}].` };
 export const KEY_SCHEMA: JsonSchema = { type: 'string', minLength: 1, maxLength: KEY_BYTES_MAX };
+export const COUNT_SCHEMA: JsonSchema = { type: 'integer', minimum: 0 };
 const POSITIVE_SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: '^[1-9]\\d{0,18}$' };
 
 export const uidField: Field<Uid> = {
@@ -49,13 +50,13 @@ export const keyField: Field<string> = {
   parse: parseKey,
 };
 
-export const countField = optionalField<number>({
+export const countField = optionalField(1, {
   doc: 'How many consecutive numbers to allocate, from `first` to `last`. Default 1.',
   schema: { type: 'integer', minimum: 1, maximum: RANGE_COUNT_MAX },
   parse: (raw) => parseCount(raw, RANGE_COUNT_MAX),
 });
 
-export const floorField = optionalField<bigint>({
+export const floorField = optionalField(0n, {
   doc: 'The highest number that the caller has stored for the counter. The call returns a larger number (for `current`, at least this one) or fails.',
   schema: SEQ_SCHEMA,
   parse: (raw) => {
@@ -83,19 +84,19 @@ export const idField: Field<string> = {
   },
 };
 
-export const storedSeqField = optionalField<bigint>({
+export const storedSeqField = optionalField<bigint | undefined>(undefined, {
   doc: 'The number under which the record was stored. Recommended: if a delayed retry reserved another number at a new owner, the outcome is `unknown`.',
   schema: POSITIVE_SEQ_SCHEMA,
   parse: (raw) => parseSeqFrom(1n, raw, 'seq'),
 });
 
-export const afterField = optionalField<bigint>({
+export const afterField = optionalField(0n, {
   doc: 'The cursor of the reader: a stable number that it got earlier, never the highest number that it read. Default "0".',
   schema: SEQ_SCHEMA,
   parse: (raw) => parseSeqFrom(0n, raw, 'after'),
 });
 
-export const waitMsField = optionalField<number>({
+export const waitMsField = optionalField(0, {
   doc: 'How long to wait while the stable number is unknown or not above `after`. The wait does not count towards the timeout. Default 0.',
   schema: { type: 'integer', minimum: 0, maximum: STABLE_WAIT_MAX_MS },
   parse: (raw) => {
@@ -107,7 +108,7 @@ export const waitMsField = optionalField<number>({
 
 const STRICT_DOC = 'If true, a quorum of stores confirms ownership after the request arrives, so that ordering does not depend on clocks.';
 
-export const strictField = optionalField<boolean>({
+export const strictField = optionalField<boolean | undefined>(undefined, {
   doc: STRICT_DOC,
   schema: { type: 'boolean' },
   parse: (raw) => {
@@ -117,7 +118,7 @@ export const strictField = optionalField<boolean>({
 });
 
 /** `strict` as a query parameter, where every value is a string. */
-export const strictQueryField = optionalField<boolean>({
+export const strictQueryField = optionalField<boolean | undefined>(undefined, {
   doc: STRICT_DOC,
   schema: { type: 'boolean' },
   parse: (raw) => {
@@ -148,17 +149,23 @@ export const keysField: Field<readonly string[]> = {
   },
 };
 
-export const fromSectionField = optionalField<number>({
+export const fromSectionField = optionalField(0, {
   doc: 'The first section to return. Default 0.',
   schema: { type: 'integer', minimum: 0, maximum: SECTIONS_MAX },
   parse: (raw) => parseInteger(raw, { what: 'fromSection', min: 0, max: SECTIONS_MAX }),
 });
 
-export const limitField = optionalField<number>({
+export const limitField = optionalField(ROUTES_PER_PAGE_MAX, {
   doc: `The maximum number of entries. Default ${ROUTES_PER_PAGE_MAX}.`,
   schema: { type: 'integer', minimum: 1, maximum: ROUTES_PER_PAGE_MAX },
   parse: (raw) => parseInteger(raw, { what: 'limit', min: 1, max: ROUTES_PER_PAGE_MAX }),
 });
+
+/** Returns the schema of an object with exactly these properties, all required except those in `optional`. */
+export function objectSchema(properties: Readonly<Record<string, JsonSchema>>, optional: readonly string[] = []): JsonSchema {
+  const required = Object.keys(properties).filter((key) => !optional.includes(key));
+  return { type: 'object', properties, required, additionalProperties: false };
+}
 
 /** Parses the fields of a request. Rejects unknown keys, so that a misspelt key is not silently ignored. */
 export function readFields<Of extends Fields>(fields: Of, raw: Readonly<Record<string, unknown>>, what: string): ValuesOf<Of> {
@@ -169,8 +176,9 @@ export function readFields<Of extends Fields>(fields: Of, raw: Readonly<Record<s
   return Object.fromEntries(values) as ValuesOf<Of>;
 }
 
-function optionalField<Value>(field: Omit<Field<Value>, 'isRequired'>): Field<Value | undefined> {
-  return { ...field, isRequired: false, parse: (raw) => (raw === undefined ? undefined : field.parse(raw)) };
+/** A field that is absent has the value `fallback`. */
+function optionalField<Value>(fallback: Value, field: Omit<Field<Value>, 'isRequired'>): Field<Value> {
+  return { ...field, isRequired: false, parse: (raw) => (raw === undefined ? fallback : field.parse(raw)) };
 }
 
 /** Parses an integer query parameter. */

@@ -1,7 +1,7 @@
 import { type ErrorCode, ERRORS } from '../base/errors.js';
 import { ACCESS } from '../rpc/auth/access.js';
 import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
-import { type Fields, type JsonSchema, KEY_SCHEMA, NO_FIELDS, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
+import { COUNT_SCHEMA, type Fields, type JsonSchema, KEY_SCHEMA, NO_FIELDS, objectSchema, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
 import { GATEWAY_LIMITS } from './limits.js';
 import { HTTP_STATUS, PreparedJson } from './response.js';
 
@@ -50,49 +50,19 @@ const UID = UID_SCHEMA;
 const KEY = KEY_SCHEMA;
 const SEQ = SEQ_SCHEMA;
 const UINT64: JsonSchema = { type: 'string', pattern: '^(0|[1-9]\\d{0,19})$' };
-const COUNT: JsonSchema = { type: 'integer', minimum: 0 };
+const COUNT = COUNT_SCHEMA;
 const TEXT: JsonSchema = { type: 'string' };
 const EPOCH: JsonSchema = { ...UINT64, description: 'Increases whenever the section changes owner.' };
-const RESERVATION = {
-  id: TEXT,
-  seq: SEQ,
-  lastsMs: {
-    ...COUNT,
-    description: 'The record must be visible within this time, counted from when `id` was FIRST sent. If it is 0, store nothing and use a new id.',
-  },
-};
-const STABILITY = {
-  stable: { ...SEQ, description: 'No record at or below this number can still appear. At least `after`. Absent if the owner does not know yet.' },
-  latest: { ...SEQ, description: 'No number above this one has been allocated.' },
-  latestStableInMs: { ...COUNT, description: '`latest` is stable this long after the response arrived, whatever happens to the owner.' },
-};
 
 /** The response schemas by name. */
 export const SCHEMAS: Readonly<Record<string, JsonSchema>> = {
-  Sequence: objectSchema({ uid: UID, seq: { ...SEQ, description: 'The last allocated number; equal to `last`.' }, first: SEQ, last: SEQ }),
-  CurrentSequence: objectSchema({ uid: UID, seq: SEQ, exact: { type: 'boolean', description: 'If false, `seq` is an upper bound.' } }),
+  ...Object.fromEntries(ENDPOINTS.flatMap(({ responseSchema, definition }) => (definition === undefined ? [] : [[responseSchema, definition]]))),
   SequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('SequenceItem'), ref('FailedItem')] } } }),
   SequenceItem: objectSchema({ uid: UID, seq: SEQ }),
   FailedItem: objectSchema({ uid: UID, error: ref('Error') }),
-  KeySequence: objectSchema({ key: KEY, seq: { ...SEQ, description: 'The last allocated number; equal to `last`.' }, first: SEQ, last: SEQ }),
-  CurrentKeySequence: objectSchema({ key: KEY, seq: SEQ, exact: { type: 'boolean', description: 'Always false: `seq` is an upper bound.' } }),
   KeySequenceList: objectSchema({ items: { type: 'array', items: { oneOf: [ref('KeySequenceItem'), ref('FailedKeyItem')] } } }),
   KeySequenceItem: objectSchema({ key: KEY, seq: SEQ }),
   FailedKeyItem: objectSchema({ key: KEY, error: ref('Error') }),
-  AdvancedKey: objectSchema({ key: KEY, seq: { ...SEQ, description: 'The resulting value of the counter; at least `to`.' } }),
-  Reservation: objectSchema({ uid: UID, ...RESERVATION }),
-  KeyReservation: objectSchema({ key: KEY, ...RESERVATION }),
-  Settlement: objectSchema({
-    outcome: {
-      type: 'string',
-      enum: ['inTime', 'late', 'unknown'],
-      description:
-        '`inTime`: every reader will see the record. `late`: reserve with a new id and store the record again. ' +
-        '`unknown`: the owner does not know the id, so the record was in time only if it was committed within `lastsMs`.',
-    },
-  }),
-  Stability: objectSchema({ uid: UID, ...STABILITY }, ['stable']),
-  KeyStability: objectSchema({ key: KEY, ...STABILITY }, ['stable']),
   RoutingTable: objectSchema(
     {
       version: objectSchema({ generation: UINT64, value: UINT64 }),
@@ -221,12 +191,6 @@ function errorsText(): string {
   const codes = (Object.keys(ERRORS) as ErrorCode[]).filter((code) => !INTERNAL.includes(code));
   const lines = codes.map((code) => `- ${HTTP_STATUS[code]} \`${code}\`: ${ERRORS[code].doc}`).sort();
   return `The request failed. HTTP-specific errors have the status 404, 405, 408, 413, 415 or 431 instead of 400.\n\n${lines.join('\n')}`;
-}
-
-/** Returns the schema of an object with exactly these properties, all required except those in `optional`. */
-function objectSchema(properties: Readonly<Record<string, JsonSchema>>, optional: readonly string[] = []): JsonSchema {
-  const required = Object.keys(properties).filter((key) => !optional.includes(key));
-  return { type: 'object', properties, required, additionalProperties: false };
 }
 
 export function ref(name: string): JsonSchema {

@@ -64,8 +64,7 @@ function findEndpoint(method: string, path: string): MatchedEndpoint {
     const match = pattern.exec(plain);
     return match === null ? [] : [{ endpoint, path: { ...match.groups } }];
   });
-  if (found.length === 0)
-    throw httpError(404, `there is no ${show(path)}; there is ${[...new Set(ALL_ENDPOINTS.map((endpoint) => endpoint.path))].join(', ')}`);
+  if (found.length === 0) throw httpError(404, `unknown path ${show(path)}; see /openapi.json`);
   const matching = found.find(({ endpoint }) => endpoint.method === method);
   if (matching !== undefined) return matching;
   const allow = allowHeader(found.map(({ endpoint }) => endpoint.method));

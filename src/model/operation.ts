@@ -13,13 +13,14 @@ export const STABLE_WAIT_MAX_MS = 60_000;
  * receiver refers to a counter: a gateway by a client's handle, and an AllocSvr by section and slot.
  *
  * `floor` is the highest number that the caller has seen, or 0. On an AllocSvr, `id` has one character for each byte.
+ * `seq` is the number under which a record was stored; the client compares it with the owner's answer.
  */
 export type Operation<Counter> = { readonly counter: Counter } & (
   | { readonly type: 'next'; readonly count: number; readonly floor: bigint }
   | { readonly type: 'current'; readonly floor: bigint }
   | { readonly type: 'advance'; readonly to: bigint }
   | { readonly type: 'reserve'; readonly id: string; readonly floor: bigint }
-  | { readonly type: 'settle'; readonly id: string }
+  | { readonly type: 'settle'; readonly id: string; readonly seq?: bigint | undefined }
   | { readonly type: 'stable'; readonly after: bigint; readonly waitMs: number }
 );
 

@@ -1,7 +1,5 @@
 /** Request size limits, as documented in the .proto files. Servers reject larger requests; clients split them. */
 
-export { RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../model/operation.js';
-
 /** Maximum uids in one NextMany. */
 export const UIDS_PER_REQUEST_MAX = 10_000;
 /** Maximum operations in one OpsFrame. */

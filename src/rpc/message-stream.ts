@@ -1,7 +1,7 @@
 import type { EventEmitter } from 'node:events';
 import type { Http2Stream } from 'node:http2';
 import { type ClientDuplexStream, Metadata, type ServerDuplexStream, status } from '@grpc/grpc-js';
-import { messageOf } from '../base/errors.js';
+import { messageOf, SeqError } from '../base/errors.js';
 import { RESPONSE_BYTES_MAX } from './limits.js';
 import { MessageReader, PREFIX_BYTES, ReceiveBudget, writeMessage } from './message-reader.js';
 import { type ClientAttempt, attemptOf } from './server/grpc-internals.js';
@@ -27,6 +27,11 @@ export interface MessageListener<Message> {
   readonly onDrain: () => void;
   /** Called after the peer's last message. */
   readonly onEnd: () => void;
+}
+
+export interface ServerListener<Message> extends MessageListener<Message> {
+  /** Called with PROTOCOL if the caller sends bytes that are not a whole, uncompressed message. It must end the call. */
+  readonly onBroken: (error: SeqError) => void;
 }
 
 export interface MessageWriter {
@@ -60,10 +65,13 @@ export function offerRawCall(metadata: Metadata, call: RawCall): void {
 }
 
 /** Returns the messages of a call that this process serves. The handler must call it before it returns. */
-export function serverMessages<Message>(call: ServerDuplexStream<Message, Buffer>, listener: MessageListener<Message>): MessageStream {
+export function serverMessages<Message>(call: ServerDuplexStream<Message, Buffer>, listener: ServerListener<Message>): MessageStream {
   const raw = rawCalls.get(call.metadata);
   if (raw === undefined) return new PlainStream(call, listener);
-  const direct = new DirectStream(raw, listener, { sendHeaders: () => call.sendMetadata(new Metadata()) });
+  const fail = (message: string): void => listener.onBroken(new SeqError('PROTOCOL', message));
+  const onEnd = (): void => (raw.reader.heldBytes > 0 ? fail('the stream ended in the middle of a message') : listener.onEnd());
+  const onCompressed = (): void => fail('compressed messages are not supported');
+  const direct = new DirectStream(raw, { ...listener, onEnd }, { sendHeaders: () => call.sendMetadata(new Metadata()), onCompressed });
   raw.stream.once('end', () => direct.onEnd()).resume();
   return direct;
 }
@@ -125,8 +133,8 @@ class PlainStream<Message> implements MessageStream {
 interface DirectOptions {
   /** A server sends its headers before its first message. */
   readonly sendHeaders?: () => void;
-  /** A client hands a message that a proxy has compressed back to grpc-js. Servers admit no compressed calls. */
-  readonly onCompressed?: (message: Buffer) => void;
+  /** A client hands a message that a proxy has compressed back to grpc-js. A server rejects it. */
+  readonly onCompressed: (message: Buffer) => void;
 }
 
 /** Reads and writes messages on an HTTP/2 stream. */
@@ -227,7 +235,7 @@ class DirectStream<Message> implements MessageStream {
       if (message === undefined) break;
       this.#onFirstMessage?.();
       this.#onFirstMessage = undefined;
-      if (message[0] !== 0 && this.#onCompressed !== undefined) this.#onCompressed(message);
+      if (message[0] !== 0) this.#onCompressed(message);
       else onMessage(decode(message.subarray(PREFIX_BYTES)));
     }
     if (this.#isPaused || !this.#isEndPending) return;

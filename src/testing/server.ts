@@ -1,5 +1,4 @@
 import type { EventEmitter } from 'node:events';
-import { NO_ROUTING_UPDATE, operationAt, ReplyBuilder, type RoutingUpdate } from '../alloc/api/frame.js';
 import {
   type BatchRequest,
   decodeBatch,
@@ -9,10 +8,14 @@ import {
   handlersOfOperations,
   locateName,
   namesOf,
+  NO_ROUTING_UPDATE,
+  operationAt,
   rejectInvalid,
+  type RoutingUpdate,
   SEQ_SERVICE,
   type UnaryRequest,
-} from '../alloc/api/unary.js';
+} from '../alloc/api/codec.js';
+import { ReplyBuilder } from '../alloc/api/frame.js';
 import { Watchers, WatchStream } from '../alloc/api/watch.js';
 import { refusalOf } from '../alloc/node.js';
 import type { CounterLocation, WaitContext } from '../alloc/types.js';
@@ -266,6 +269,7 @@ export class MemorySeqServer {
       },
       onDrain: () => undefined,
       onEnd: () => stream.end(),
+      onBroken: (error) => this.#handlers.refuse(stream, error),
     });
   }
 

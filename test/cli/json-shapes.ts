@@ -164,6 +164,10 @@ const BENCH = {
 /** What `-o json` and `-o yaml` print, besides apiVersion and kind, by kind. A field may join one of them; none changes its meaning or leaves. */
 export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   Sequence: { ...COUNTER, seq: 'uint64', first: 'uint64?', last: 'uint64?' },
+  SequenceBatch: { items: [{ ...COUNTER, seq: 'uint64?', error: 'text?' }] },
+  AdvancedSequence: { ...COUNTER, seq: 'uint64' },
+  Reservation: { ...COUNTER, id: 'text', seq: 'uint64', lastsMs: 'number' },
+  Settlement: { ...COUNTER, id: 'text', outcome: 'text' },
   StableSequence: { ...COUNTER, stable: 'uint64', latest: 'uint64', latestStableInMs: 'number' },
   CurrentSequence: { ...COUNTER, seq: 'uint64', exact: 'boolean', time: 'time?' },
   ClusterStatus: {

@@ -97,22 +97,22 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-rule-of-another', {
     rule: 'a route has the rule of the method that does the same',
     file: 'gateway/endpoints.ts',
-    from: "'/seqsvr.v1.SeqService/Next'",
-    to: "'/seqsvr.v1.RouteService/GetRoute'",
+    from: 'rpc: `/seqsvr.v1.SeqService/',
+    to: "rpc: '/seqsvr.v1.RouteService/GetRoute' ?? `",
     test: ['gateway/access.test.ts', 'the whole matrix'],
   }),
   mutant('http-costs-nothing', {
     rule: 'a call over HTTP counts as much as one over gRPC',
     file: 'gateway/endpoints.ts',
-    from: 'call.charge(costOf(values));',
+    from: 'call.charge(costOf(operation));',
     to: 'undefined;',
     test: ['gateway/access.test.ts', 'counts a call against the name of its caller'],
   }),
   mutant('http-floor-dropped', {
     rule: 'no answer is at or below the floor of its call',
     file: 'gateway/endpoints.ts',
-    from: 'const { first, last } = await backend().client.nextRange(uid, count ?? 1, options);',
-    to: 'const { first, last } = await backend().client.nextRange(uid, count ?? 1, limits());',
+    from: 'counter.nextRange(count, { ...options, floor })',
+    to: 'counter.nextRange(count, options)',
     test: ['gateway/server.test.ts', 'above the floor that the caller has stored'],
   }),
   mutant('http-routes-page-skips', {

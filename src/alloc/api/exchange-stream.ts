@@ -12,7 +12,8 @@ import { type MessageStream, serverMessages } from '../../rpc/message-stream.js'
 import type { Handlers } from '../../rpc/server/service.js';
 import { type AllocNode, refusalOf } from '../node.js';
 import type { Confirmed, WaitContext } from '../types.js';
-import { type FrameServer, routingUpdateFor } from './frame.js';
+import { routingUpdateFor } from './codec.js';
+import type { FrameServer } from './frame.js';
 import type { Quota } from './limits.js';
 import { PendingOperations, roomOf, tooManyPending, type WaitingOp } from './pending-operations.js';
 
@@ -119,6 +120,7 @@ export class ExchangeStream {
       onMessage: (frame) => (tracing === undefined ? this.#onFrame(frame) : this.#onTracedFrame(frame, tracing)),
       onDrain: () => this.#onDrain(),
       onEnd: () => this.#onEnd(),
+      onBroken: (error) => this.refuse(error),
     });
     call.on('cancelled', () => this.#markClosed());
     call.on('close', () => this.#markClosed());

@@ -5,19 +5,17 @@ import { highOf, lowOf } from '../../base/uint64.js';
 import { type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
 import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
-import { checked, type Result } from '../../model/operation.js';
-import { isNewer, type Version } from '../../model/version.js';
+import type { Result } from '../../model/operation.js';
+import type { Version } from '../../model/version.js';
 import { encodeOpsReply, MESSAGE_SCRATCH, OP_KIND, type OperationError, type OpsFrame, RESULT_KIND } from '../../rpc/codec/exchange.js';
-import { deltaToWire, tableToWire } from '../../rpc/codec/model.js';
 import { ColumnBuffer, type TextColumn } from '../../rpc/codec/protobuf.js';
-import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { HotCounters } from '../counters/hot-counters.js';
-import { type AllocNode, refusalOf } from '../node.js';
+import type { AllocNode } from '../node.js';
 import { STAMP_MASK, STAMP_STRIDE } from '../readers/stability.js';
-import type { RoutingState } from '../routing-state.js';
-import type { Confirmed, CounterLocation, LocatedOperation, Locator } from '../types.js';
+import type { Confirmed } from '../types.js';
+import { NO_ROUTING_UPDATE, operationAt, type RoutingUpdate } from './codec.js';
 import { FREE_COUNT_MAX } from './limits.js';
 import { PENDING_OPS_MAX, type Outcome, roomOf, SLOW_OPS_PER_TURN, SlowPath, type WaitingOp } from './pending-operations.js';
 
@@ -264,28 +262,6 @@ function firstInvalidKey(keys: TextColumn, from: number): number {
   return index;
 }
 
-/** Decodes one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
-export function operationAt(node: Locator, frame: OpsFrame, index: number, located?: CounterLocation): LocatedOperation | SeqError {
-  try {
-    const counter = located ?? node.locate(frame.keys?.at(index) ?? frame.uids.big(index), frame.routingVersion);
-    return checked(decodeOperation(frame, index, counter));
-  } catch (error) {
-    return refusalOf(error);
-  }
-}
-
-function decodeOperation({ kinds, counts, floors, reservationIds }: OpsFrame, index: number, counter: CounterLocation): LocatedOperation {
-  const kind = kinds?.low(index) ?? OP_KIND.plain;
-  const count = counts?.low(index) ?? 1;
-  const floor = floors?.bigFor(index) ?? 0n;
-  const id = reservationIds?.latin1At(index) ?? '';
-  if (kind === OP_KIND.plain) return count === 0 ? { type: 'current', counter, floor } : { type: 'next', counter, count, floor };
-  if (kind === OP_KIND.reserve && count === 1) return { type: 'reserve', counter, id, floor };
-  if (kind === OP_KIND.settle && count === 0) return { type: 'settle', counter, id };
-  if (kind === OP_KIND.stable && count === 0) return { type: 'stable', counter, after: 0n, waitMs: 0 };
-  throw new SeqError('INVALID_ARGUMENT', `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`);
-}
-
 /** Builds a reply from answers added in index order and omits redundant columns. All frames reuse one instance. */
 export class ReplyBuilder {
   readonly #epochs = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
@@ -439,26 +415,4 @@ export class ReplyBuilder {
     }
     return this.#epochs;
   }
-}
-
-/** The routing fields of a reply. */
-export interface RoutingUpdate {
-  readonly routing: common.RoutingTable | undefined;
-  readonly routingDelta: common.RoutingDelta | undefined;
-}
-
-/** For a caller whose table is up to date. */
-export const NO_ROUTING_UPDATE: RoutingUpdate = { routing: undefined, routingDelta: undefined };
-
-/** Returns a delta if one is available and shorter, else the full table, or `undefined` if `known` is up to date. */
-export function routingUpdateFor(routing: RoutingState, known: Version): RoutingUpdate | undefined {
-  const { table, updatesSent } = routing;
-  if (table === undefined || !isNewer(table.version, known)) return undefined;
-  const delta = routing.deltaFrom(known);
-  if (delta === undefined) {
-    updatesSent.wholeCount += 1;
-    return { routing: tableToWire(table), routingDelta: undefined };
-  }
-  updatesSent.deltaCount += 1;
-  return { routing: undefined, routingDelta: deltaToWire(delta) };
 }

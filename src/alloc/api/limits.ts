@@ -155,7 +155,8 @@ export class AdvanceLimiter {
     // Above SEQ_MAX the allocator throws a more precise error.
     if (to <= SEQ_MAX && to - seq > BigInt(advanceMax)) {
       const rule = `this AllocSvr advances a counter by at most ${advanceMax} at a time (limits.advanceMax)`;
-      throw new SeqError('INVALID_ARGUMENT', `${rule}: it stands at ${seq}, got ${to}; advance in smaller steps, or raise the limit`);
+      const cure = advanceMax < ADVANCE_MAX ? 'advance in smaller steps, or raise the limit' : 'advance in smaller steps';
+      throw new SeqError('INVALID_ARGUMENT', `${rule}: it stands at ${seq}, got ${to}; ${cure}`);
     }
     return this.#limited(allocator, slot, () => allocator.advance(slot, to));
   }

@@ -26,10 +26,6 @@ import { largestSections } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
 import type { Confirmed, LocatedOperation, WaitContext } from '../types.js';
-import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
-import { FrameServer, NO_ROUTING_UPDATE, type RoutingUpdate, routingUpdateFor } from './frame.js';
-import type { Quota, Quotas } from './limits.js';
-import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
 import {
   type BatchRequest,
   decodeBatch,
@@ -40,10 +36,17 @@ import {
   locateName,
   nameOf,
   namesOf,
+  NO_ROUTING_UPDATE,
   rejectInvalid,
+  type RoutingUpdate,
+  routingUpdateFor,
   SEQ_SERVICE,
   type UnaryRequest,
-} from './unary.js';
+} from './codec.js';
+import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
+import { FrameServer } from './frame.js';
+import type { Quota, Quotas } from './limits.js';
+import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
 import { Watchers, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */

@@ -12,7 +12,7 @@ import { errorToDetail } from '../../rpc/status.js';
 import { type AllocNode, refusalOf } from '../node.js';
 import { addressOf } from '../readers/stability.js';
 import type { CounterLocation, LocatedOperation, WaitContext } from '../types.js';
-import { NO_ROUTING_UPDATE, type RoutingUpdate } from './frame.js';
+import { NO_ROUTING_UPDATE, type RoutingUpdate } from './codec.js';
 
 /** Maximum watches and long polls of one AllocSvr. Further ones are rejected with a retry hint. */
 const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;

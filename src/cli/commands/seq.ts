@@ -1,13 +1,13 @@
 import type { Argv } from 'yargs';
 import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
 import { formatDuration, parseDurationMs } from '../../base/duration.js';
-import { SeqError, show } from '../../base/errors.js';
+import { optional, SeqError, show } from '../../base/errors.js';
 import { type Counter, type CurrentSeq, SeqClient } from '../../client/client.js';
 import { EXIT, headline } from '../../daemon/exit.js';
-import { parseCount, SEQ_MAX } from '../../model/ids.js';
-import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../rpc/limits.js';
+import { parseCount, parseUid, SEQ_MAX } from '../../model/ids.js';
+import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
 import { quietGrpc } from '../../rpc/transport.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
+import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
 import {
   CONNECTION_OPTIONS,
   type ConnectionArgs,
@@ -15,7 +15,9 @@ import {
   COUNTER_OPTIONS,
   type CounterArgs,
   type CounterName,
+  parseConnection,
   parseCounterArgs,
+  parseDecodedKey,
   parseInteger,
 } from '../connection.js';
 import { transportOf } from '../dial.js';
@@ -26,6 +28,18 @@ import type { Streams } from '../terminal.js';
 /** Each poll costs a call, and a reader gains nothing from faster updates. */
 const POLL_EVERY_MIN_MS = 50;
 const UID = { type: 'string', describe: 'User ID, an integer in [0, 2^64)' } as const;
+const FLOOR = {
+  type: 'string',
+  default: '0',
+  requiresArg: true,
+  describe: 'Highest number seen so far; the call fails if the counter is below it',
+} as const;
+const ID = {
+  type: 'string',
+  demandOption: true,
+  requiresArg: true,
+  describe: 'Name of the reservation: 1 to 128 bytes that no other write uses',
+} as const;
 
 /** The timeout for one poll, unless the command has less time left. */
 const POLL_LIMIT_MS = 5_000;
@@ -34,7 +48,7 @@ const POLL_LIMIT_MS = 5_000;
 export function seqCommand(streams: Streams, choose: Choose): Command {
   return defineCommand((command) => {
     const group = command.options({ ...CONNECTION_OPTIONS, ...COUNTER_OPTIONS });
-    for (const add of [addNext, addCurrent, addStable, addTail]) add(group, streams, choose);
+    for (const add of [addNext, addCurrent, addAdvance, addReserve, addSettle, addStable, addNextMany, addTail]) add(group, streams, choose);
     return group.example('$0 seq next 42', 'Allocate a number for uid 42');
   });
 }
@@ -46,11 +60,28 @@ function addNext(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choo
     (leaf) =>
       asLeaf(leaf)
         .positional('uid', UID)
+        .option('floor', FLOOR)
         .option('count', { alias: 'n', type: 'string', describe: 'How many consecutive numbers to allocate', requiresArg: true })
         .example('$0 seq next 42', 'Allocate one number')
         .example('$0 seq next --key invoice-2026', 'Allocate one number for a key')
         .example('$0 seq next 42 -n 100 -o json', 'Allocate 100 numbers and print "first" and "last" as JSON'),
-    (args) => choose(async () => seqNext({ ...parseCounterArgs(args), count: args.count }, output)),
+    (args) => choose(async () => seqNext({ ...withFloor(args), count: args.count }, output)),
+  );
+}
+
+function addNextMany(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'next-many <names..>',
+    'Allocate one number for each of many uids or keys',
+    (leaf) =>
+      asLeaf(leaf)
+        .parserConfiguration({ 'duplicate-arguments-array': true })
+        .middleware((args) => keepLastValues(args, new Set(['names'])))
+        .positional('names', { type: 'string', array: true, demandOption: true, describe: 'User IDs, or keys with --keys' })
+        .option('keys', { type: 'boolean', default: false, describe: 'The names are keys' })
+        .example('$0 seq next-many 7 8 7', 'Print three numbers, one on each line')
+        .example('$0 seq next-many --keys inbox/ada inbox/bob', 'Allocate a number for each of two keys'),
+    (args) => choose(async () => seqNextMany(args, output)),
   );
 }
 
@@ -58,8 +89,57 @@ function addCurrent(group: Argv<ConnectionFlags>, { output }: Streams, choose: C
   group.command(
     'current [uid]',
     'Show the last number allocated for a uid or key',
-    (leaf) => asLeaf(leaf).positional('uid', UID).example('$0 seq current 42', 'Read the last number of uid 42 without allocating one'),
-    (args) => choose(async () => seqCurrent(parseCounterArgs(args), output)),
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('uid', UID)
+        .option('floor', FLOOR)
+        .example('$0 seq current 42', 'Read the last number of uid 42 without allocating one'),
+    (args) => choose(async () => seqCurrent(withFloor(args), output)),
+  );
+}
+
+function addAdvance(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'advance [uid]',
+    'Move a counter forward, so that its next number is above --to; this cannot be undone',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('uid', UID)
+        .option('to', { type: 'string', demandOption: true, requiresArg: true, describe: 'New value, at most 2^40 above the current one' })
+        .example('$0 seq advance --key invoice-2026 --to 5000', 'Make the next number of a key at least 5001'),
+    (args) => choose(async () => seqAdvance({ ...parseCounterArgs(args), to: parseSeqText('--to', args.to) }, output)),
+  );
+}
+
+function addReserve(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'reserve [uid]',
+    'Allocate a number for a record, and keep readers below it until it is settled or expires',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('uid', UID)
+        .option('id', ID)
+        .option('floor', FLOOR)
+        .example('$0 seq reserve 42 --id order-1017', 'Reserve a number; the same id returns it again'),
+    (args) => choose(async () => seqReserve({ ...withFloor(args), id: args.id }, output)),
+  );
+}
+
+function addSettle(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choose): void {
+  group.command(
+    'settle [uid]',
+    'End a reservation whose record is certainly committed, or certainly never will be',
+    (leaf) =>
+      asLeaf(leaf)
+        .positional('uid', UID)
+        .option('id', ID)
+        .option('seq', { type: 'string', requiresArg: true, describe: 'Number under which the record was stored' })
+        .example('$0 seq settle 42 --id order-1017 --seq 5', 'Print inTime, late or unknown'),
+    (args) =>
+      choose(async () => {
+        const seq = args.seq === undefined ? undefined : parseSeqText('--seq', args.seq);
+        return seqSettle({ ...parseCounterArgs(args), id: args.id, seq }, output);
+      }),
   );
 }
 
@@ -79,7 +159,7 @@ function addStable(group: Argv<ConnectionFlags>, { output }: Streams, choose: Ch
         const waitMs = parseDurationMs(args.wait);
         if (waitMs > STABLE_WAIT_MAX_MS)
           throw new SeqError('INVALID_ARGUMENT', `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`);
-        return seqStable({ ...parseCounterArgs(args), after: parseAfter(args.after), waitMs }, output);
+        return seqStable({ ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs }, output);
       }),
   );
 }
@@ -111,31 +191,81 @@ function addTail(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choo
   );
 }
 
+type FloorArgs = CounterArgs & { readonly floor: bigint };
+
+function withFloor(flags: ConnectionFlags & { readonly floor: string }): FloorArgs {
+  return { ...parseCounterArgs(flags), floor: parseSeqText('--floor', flags.floor) };
+}
+
 /** `seqctl seq next UID [-n N]` prints a number or `first..last`. In JSON, `seq` is the last number allocated. */
-async function seqNext(args: CounterArgs & { readonly count: string | undefined }, output: Output): Promise<number> {
-  const { counter } = args;
+async function seqNext(args: FloorArgs & { readonly count: string | undefined }, output: Output): Promise<number> {
+  const { counter, floor } = args;
   const count = args.count === undefined ? undefined : parseCountText(args.count);
   await using client = await connect(args);
   if (count === undefined) {
-    const seq = await counterOf(client, counter).next();
+    const seq = await counterOf(client, counter).next({ floor });
     print(output, args.output, { kind: 'Sequence', body: { ...counter, seq }, table: `${seq}\n` });
   } else {
-    const { first, last } = await counterOf(client, counter).nextRange(count);
+    const { first, last } = await counterOf(client, counter).nextRange(count, { floor });
     print(output, args.output, { kind: 'Sequence', body: { ...counter, seq: last, first, last }, table: `${first}..${last}\n` });
   }
   return EXIT.ok;
 }
 
+/** `seqctl seq next-many UID...` prints a number or an error code on each line, and fails if any item failed. */
+async function seqNextMany(
+  flags: ConnectionFlags & { readonly names: readonly string[]; readonly keys: boolean; readonly 'tls-key'?: string | undefined },
+  output: Output,
+): Promise<number> {
+  const args = parseConnection({ ...flags, key: flags['tls-key'] ?? flags.key });
+  const counters = flags.names.map((name) => (flags.keys ? { key: parseDecodedKey(name) } : { uid: parseUid(name) }));
+  await using client = await connect(args);
+  const results = await (flags.keys ? client.nextManyKeys(flags.names) : client.nextMany(flags.names));
+  const items = results.map((result, at) => ({ ...counters[at], ...(typeof result === 'bigint' ? { seq: result } : { error: result.code }) }));
+  const table = results.map((result) => `${typeof result === 'bigint' ? result : result.code}\n`).join('');
+  print(output, args.output, { kind: 'SequenceBatch', body: { items }, table });
+  const failure = results.find((result) => typeof result !== 'bigint');
+  if (failure !== undefined) throw failure;
+  return EXIT.ok;
+}
+
 /** `seqctl seq current UID` prints the last allocated number without allocating one. */
-async function seqCurrent(args: CounterArgs, output: Output): Promise<number> {
+async function seqCurrent(args: FloorArgs, output: Output): Promise<number> {
   const { counter } = args;
   await using client = await connect(args);
-  const { seq, exact } = await counterOf(client, counter).current();
+  const { seq, exact } = await counterOf(client, counter).current({ floor: args.floor });
   print(output, args.output, { kind: 'CurrentSequence', body: { ...counter, seq, exact }, table: `${seq}\n` });
   if (!exact && isHumanReadable(args.output)) {
-    const why = counter.key === undefined ? 'nothing was handed out for this uid since its section changed hands' : 'keys may share a counter';
+    const why = counter.key === undefined ? 'nothing was handed out for this uid since its section changed owner' : 'keys may share a counter';
     output.talk(`an upper bound: ${why}`);
   }
+  return EXIT.ok;
+}
+
+/** `seqctl seq advance UID --to N` prints the resulting value of the counter. */
+async function seqAdvance(args: CounterArgs & { readonly to: bigint }, output: Output): Promise<number> {
+  await using client = await connect(args);
+  const seq = await counterOf(client, args.counter).advance(args.to);
+  print(output, args.output, { kind: 'AdvancedSequence', body: { ...args.counter, seq }, table: `${seq}\n` });
+  return EXIT.ok;
+}
+
+/** `seqctl seq reserve UID --id ID` prints the reserved number. */
+async function seqReserve(args: FloorArgs & { readonly id: string }, output: Output): Promise<number> {
+  await using client = await connect(args);
+  const { seq, id, lastsMs } = await counterOf(client, args.counter).reserve({ id: args.id, floor: args.floor });
+  print(output, args.output, { kind: 'Reservation', body: { ...args.counter, id, seq, lastsMs }, table: `${seq}\n` });
+  const advice =
+    lastsMs === 0 ? 'this reservation has ended; store nothing, and use a new id' : `commit the record within ${formatDuration(lastsMs)}`;
+  if (isHumanReadable(args.output)) output.talk(advice);
+  return EXIT.ok;
+}
+
+/** `seqctl seq settle UID --id ID` prints the owner's verdict. */
+async function seqSettle(args: CounterArgs & { readonly id: string; readonly seq: bigint | undefined }, output: Output): Promise<number> {
+  await using client = await connect(args);
+  const outcome = await counterOf(client, args.counter).settle(args.id, optional('seq', args.seq));
+  print(output, args.output, { kind: 'Settlement', body: { ...args.counter, id: args.id, outcome }, table: `${outcome}\n` });
   return EXIT.ok;
 }
 
@@ -174,9 +304,9 @@ export async function untilKnown(
   return { stable: latest > after ? latest : after, latest, latestStableInMs: 0 };
 }
 
-function parseAfter(text: string): bigint {
+function parseSeqText(flag: string, text: string): bigint {
   if (/^\d{1,19}$/.test(text) && BigInt(text) <= SEQ_MAX) return BigInt(text);
-  throw new SeqError('INVALID_ARGUMENT', `--after must be a whole number in [0, 2^63), got ${show(text)}`);
+  throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number in [0, 2^63), got ${show(text)}`);
 }
 
 export function counterOf(client: SeqClient, name: CounterName): Counter {

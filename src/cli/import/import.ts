@@ -4,7 +4,7 @@ import { hasCode, messageOf, SeqError, show } from '../../base/errors.js';
 import type { Counter, SeqClient } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { SEQ_MAX } from '../../model/ids.js';
-import { RANGE_COUNT_MAX } from '../../rpc/limits.js';
+import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import { connect, counterOf } from '../commands/seq.js';
 import type { ConnectionArgs, CounterName } from '../connection.js';
 import { print } from '../output.js';

@@ -2,9 +2,10 @@ import type { SeqError } from '../../base/errors.js';
 import type { Span } from '../../base/tracing.js';
 import { highOf, isAbove, lowOf } from '../../base/uint64.js';
 import { KEY_BYTES_MAX } from '../../model/keys.js';
+import { RESERVATION_ID_BYTES_MAX } from '../../model/operation.js';
 import { OP_KIND, type OpsReply, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, type TextColumnBuffer } from '../../rpc/codec/protobuf.js';
-import { OPS_PER_FRAME_MAX, RESERVATION_ID_BYTES_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
+import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { protocolError } from '../errors.js';
 import type { CallTerms } from '../options.js';
 

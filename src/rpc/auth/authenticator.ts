@@ -105,12 +105,6 @@ export function peerInfoOf(stream: {
 /** The auth context of grpc-js, plus the principal once the call limiter has identified it. */
 export type CallerContext = ReturnType<ServerInterceptingCallInterface['getAuthContext']> & { readonly principal?: Principal | undefined };
 
-/** What a call is charged against its caller's quota. */
-export interface Cost {
-  readonly opCount: number;
-  readonly numberCount: number;
-}
-
 /** The parts of a call that identify its caller. */
 interface IdentifiedCall {
   readonly metadata: Metadata;

@@ -4,7 +4,7 @@ import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/request.js';
 import { HttpError } from '../../../src/gateway/response.js';
 import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
-import type { Cost } from '../../../src/rpc/auth/authenticator.js';
+import type { Cost } from '../../../src/model/operation.js';
 import { mustHold, type Outcome, refusalOf, type Target } from '../target.js';
 
 const PATHS = [
@@ -72,8 +72,15 @@ const VALID = [
 ];
 
 const counter: Pick<Counter, 'nextRange' | 'current' | 'advance' | 'reserve' | 'settle' | 'stability'> = {
-  nextRange: (count, options) => backend.client.nextRange(0n, count, options),
-  current: (options) => backend.client.current(0n, options),
+  nextRange: async (count, options): Promise<SeqRange> => {
+    checkCall(0n, options);
+    mustHold(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 'a count is in its range');
+    return { first: SEQ_MAX - BigInt(count) + 1n, last: SEQ_MAX };
+  },
+  current: async (options) => {
+    checkCall(0n, options);
+    return { seq: SEQ_MAX, exact: true };
+  },
   advance: async (to) => {
     mustHold(typeof to === 'bigint' && to >= 1n && to <= SEQ_MAX, 'a target is in its range');
     return SEQ_MAX;
@@ -111,19 +118,10 @@ const backend: Backend = {
         options,
       );
     },
-    nextRange: (uid, count, options): Promise<SeqRange> => {
-      checkCall(uid, options);
-      mustHold(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 'a count is in its range');
-      return Promise.resolve({ first: SEQ_MAX - BigInt(count) + 1n, last: SEQ_MAX });
-    },
     nextMany: (uids, options) => {
       mustHold(uids.length >= 1 && uids.length <= 1_000, 'uids are as many as one request takes');
       for (const uid of uids) checkCall(uid, options);
       return Promise.resolve(uids.map(() => SEQ_MAX as bigint));
-    },
-    current: (uid, options) => {
-      checkCall(uid, options);
-      return Promise.resolve({ seq: SEQ_MAX, exact: true });
     },
   },
   table: () => undefined,

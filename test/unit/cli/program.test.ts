@@ -128,7 +128,7 @@ describe('program', function () {
     [['seq', 'next', '42', '43'], 'Unknown argument: 43'],
     [
       ['seq', 'next', '42', '--fast'],
-      'unknown flag --fast; there are --key, --count, --endpoints, --timeout, --context, --ca, --cert, --token-file, --tls-key, --output',
+      'unknown flag --fast; there are --key, --floor, --count, --endpoints, --timeout, --context, --ca, --cert, --token-file, --tls-key, --output',
     ],
     [['seq', 'next', '42', '--endpoint=a:1'], "unknown flag --endpoint; did you mean --endpoints?\nsee 'seqctl seq next --help'"],
     [['bench', '--rat', '5', '--yes'], 'unknown flag --rat; did you mean --rate?'],

@@ -15,8 +15,9 @@ import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import { ALL_ENDPOINTS } from '../../../src/gateway/openapi.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
+import type { Cost } from '../../../src/model/operation.js';
 import { ACCESS, type Principal, type Role, ROLES } from '../../../src/rpc/auth/access.js';
-import { Authenticator, type Cost } from '../../../src/rpc/auth/authenticator.js';
+import { Authenticator } from '../../../src/rpc/auth/authenticator.js';
 import { TlsIdentity } from '../../../src/rpc/auth/tls.js';
 import { expectIdle } from '../idle.js';
 import { ca, leaf, strangers, today, yesterday } from '../rpc/certificates.js';
@@ -30,6 +31,7 @@ const TOKENS: Readonly<Record<string, Principal>> = {
 const MAY: Readonly<Record<string, readonly Role[] | 'anyone'>> = {
   next: ['client', 'alloc', 'admin'],
   current: ['client', 'alloc', 'admin'],
+  advance: ['client', 'alloc', 'admin'],
   nextMany: ['client', 'alloc', 'admin'],
   ...Object.fromEntries(
     ['nextKey', 'currentKey', 'nextManyKeys', 'advanceKey', 'reserve', 'settle', 'stable', 'reserveKey', 'settleKey', 'stableKey'].map(
@@ -142,8 +144,8 @@ describe('the HTTP gateway with TLS', () => {
       }
       agent.destroy();
     }
-    // Of three roles that may, in a body that asks for 5.
-    expect(memory.lastSeqOf(42)).to.equal(15n);
+    // The first role advances the uid to 5,000, and the two other roles that may call take 5 each.
+    expect(memory.lastSeqOf(42)).to.equal(5_010n);
   });
 
   it('has no route whose gRPC method has no rule, or is written to the audit trail: that is not done here', () => {

@@ -5,7 +5,7 @@ import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import type { GatewayLimits } from '../../../src/gateway/limits.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
-import type { Cost } from '../../../src/rpc/auth/authenticator.js';
+import type { Cost } from '../../../src/model/operation.js';
 import { expectIdle } from '../idle.js';
 import { ask, RawConnection, type Reply } from './http.js';
 

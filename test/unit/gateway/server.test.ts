@@ -134,11 +134,11 @@ describe('HttpGateway', () => {
     ['a wait of nothing', { path: '/v1/uids/1?timeout=0s' }, 400, ['1ms to 30s', "'0s'"]],
     ['a wait that is too long', { path: '/v1/uids/1', headers: { 'seqsvr-timeout': '31s' } }, 400, ['1ms to 30s', "'31s'"]],
     ['a wait that is said twice', { path: '/v1/uids/1?timeout=1s', headers: { 'seqsvr-timeout': '1s' } }, 400, ['not with both']],
-    ['another path', { path: '/v2/uids/1' }, 404, ["there is no '/v2/uids/1'", '/v1/uids/{uid}:next']],
-    ['a path that goes up', { path: '/v1/uids/../uids/1' }, 404, ['there is no']],
+    ['another path', { path: '/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'", '/openapi.json']],
+    ['a path that goes up', { path: '/v1/uids/../uids/1' }, 404, ['unknown path']],
     ['an encoded path', { path: '/v1/uids/%31' }, 400, ["'%31'"]],
     ['a whole address of another machine', { path: 'http://other/v1/uids/1' }, 403, ['localhost', 'other']],
-    ['a whole address without such a path', { path: 'http://localhost/v2/uids/1' }, 404, ["there is no '/v2/uids/1'"]],
+    ['a whole address without such a path', { path: 'http://localhost/v2/uids/1' }, 404, ["unknown path '/v2/uids/1'"]],
     ['something else that it is to expect', next('', { expect: 'a wonder' }), 417, ['100-continue', "'a wonder'"]],
     ['another method', { path: '/v1/uids/1:next' }, 405, ['takes POST', 'GET']],
     ['a method of WebDAV', { path: '/v1/uids/1', method: 'PROPFIND' }, 405, ['takes GET', 'PROPFIND']],
@@ -275,7 +275,7 @@ describe('HttpGateway', () => {
     const bug = new Error('the secret');
     const fail = (): Promise<never> => Promise.reject(bug);
     gateway.serve({
-      client: { nextRange: fail, nextMany: fail, current: fail, nextManyKeys: fail, uid: () => expect.fail(), key: () => expect.fail() },
+      client: { nextMany: fail, nextManyKeys: fail, uid: () => ({ current: fail }) as never, key: () => expect.fail() },
       table: () => undefined,
       charge: () => undefined,
     });

@@ -22,6 +22,7 @@ class Inbox extends EventEmitter {
   isEnded = false;
   readonly decode = asIs;
   readonly onMessage = (message: Buffer) => this.emit('message', message, this.messages.push(message));
+  readonly onBroken = (error: Error) => expect.fail(error.message);
   readonly onDrain = () => this.emit('drain');
   readonly onEnd = () => this.emit('end', (this.isEnded = true));
 

@@ -11,7 +11,7 @@ import { ADVANCE_MAX } from '../../../../src/alloc/counters/counters.js';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
-import { RANGE_COUNT_MAX } from '../../../../src/rpc/limits.js';
+import { RANGE_COUNT_MAX } from '../../../../src/model/operation.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
 const BURST = BigInt(DEFAULT_ADVANCE_LIMITS.sectionLiftPerSecond) * BigInt(LIFT_BURST_MS / 1_000);

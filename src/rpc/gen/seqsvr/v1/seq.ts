@@ -49,7 +49,7 @@ export namespace SettleOutcome {
 }
 
 export interface NextRequest {
-  /** The user key. */
+  /** The user ID. */
   uid: bigint;
   /** How many numbers to hand out, at most 1,000,000. 0 means 1. */
   count: number;
@@ -82,7 +82,7 @@ export interface NextResponse {
   first: bigint;
   /** Last number handed out, inclusive. */
   last: bigint;
-  /** The epoch of the uid's section. It never decreases within a generation. */
+  /** The epoch of the counter's section. It never decreases within a generation. */
   epoch: bigint;
   /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
@@ -93,7 +93,7 @@ export interface NextResponse {
 }
 
 export interface NextManyRequest {
-  /** The user keys, at most 10,000; a uid may repeat and gets a number each time. */
+  /** The user IDs, at most 10,000; a uid may repeat and gets a number each time. */
   uids: bigint[];
   /** The version of the caller's routing table. If absent, the response includes the table. */
   routingVersion?:
@@ -110,7 +110,7 @@ export interface NextManyRequest {
 }
 
 export interface NextManyResponse {
-  /** One item for each uid, in request order. */
+  /** One item for each uid or key, in request order. */
   items: NextManyItem[];
   /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
@@ -127,12 +127,12 @@ export interface NextManyItem {
   error?:
     | ErrorDetail
     | undefined;
-  /** The epoch of the uid's section, or 0 if the item failed. */
+  /** The epoch of the counter's section, or 0 if the item failed. */
   epoch: bigint;
 }
 
 export interface CurrentRequest {
-  /** The user key. */
+  /** The user ID. */
   uid: bigint;
   /** The highest number the caller has seen for this uid. 0: none. */
   floor: bigint;
@@ -149,9 +149,9 @@ export interface CurrentRequest {
 }
 
 export interface CurrentResponse {
-  /** The last number handed out for the uid. 0: none yet. */
+  /** The last number handed out. 0: none yet. */
   seq: bigint;
-  /** False if `seq` is only an upper bound, because nothing was handed out for the uid since its section changed owner. */
+  /** False if `seq` is only an upper bound: always for a key, and for a uid that got no number since a takeover. */
   exact: boolean;
   /** The epoch of the section. */
   epoch: bigint;
@@ -164,7 +164,7 @@ export interface CurrentResponse {
 }
 
 export interface AdvanceRequest {
-  /** The user key. */
+  /** The user ID. */
   uid: bigint;
   /** The new value of the counter, at most 2^40 above the current one. A higher counter is unchanged. Never 0. */
   to: bigint;
@@ -486,11 +486,11 @@ export interface OpsFrame {
   strict: boolean;
   /** How long the caller waits for the results, at most 10,000. 0 means 1,000. */
   timeoutMs: number;
-  /** The user keys; a uid may repeat. */
+  /** The user IDs; a uid may repeat. */
   uids: bigint[];
   /**
-   * For each uid, how many consecutive numbers to hand out, at most 1,000,000. A count of 0 reads the last number, like
-   * Current. Empty: 1 for each uid.
+   * For each operation, how many consecutive numbers to hand out, at most 1,000,000. A count of 0 reads the last
+   * number, like Current. Empty: 1 for each operation.
    */
   counts: number[];
   /** The highest number that the caller has seen, or 0, for each operation or for those in `floor_places`. */
@@ -3651,7 +3651,7 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
 };
 
 /**
- * Hands out sequence numbers. Each uid has its own counter, which only increases and may skip numbers.
+ * Hands out sequence numbers. Each uid or key has a counter, which only increases and may skip numbers.
  *
  * Every call is safe to retry, because a lost response causes a gap and never a duplicate. The unary methods are the
  * simplest to use. Exchange is more efficient for clients with many concurrent calls.
@@ -3726,8 +3726,8 @@ export const SeqServiceService = {
     responseDeserialize: (value: Buffer): AdvanceResponse => AdvanceResponse.decode(value),
   },
   /**
-   * Carries batches of Next and Current operations on a long-lived stream. Each operation succeeds or fails
-   * independently, but an invalid frame ends the stream.
+   * Carries batches of Next, Current, Reserve, Settle and Stable operations, for uids or keys, on a long-lived stream.
+   * Each operation succeeds or fails independently, but an invalid or incomplete frame ends the stream with an error.
    */
   exchange: {
     path: "/seqsvr.v1.SeqService/Exchange" as const,
@@ -3837,8 +3837,8 @@ export interface SeqServiceServer extends UntypedServiceImplementation {
   /** Advances the counter of a uid, so that its next number is above `to`. Never moves it back. Idempotent. */
   advance: handleUnaryCall<AdvanceRequest, AdvanceResponse>;
   /**
-   * Carries batches of Next and Current operations on a long-lived stream. Each operation succeeds or fails
-   * independently, but an invalid frame ends the stream.
+   * Carries batches of Next, Current, Reserve, Settle and Stable operations, for uids or keys, on a long-lived stream.
+   * Each operation succeeds or fails independently, but an invalid or incomplete frame ends the stream with an error.
    */
   exchange: handleBidiStreamingCall<OpsFrame, OpsReply>;
   /** Hands out `count` consecutive numbers for one key. */
@@ -3928,8 +3928,8 @@ export interface SeqServiceClient extends Client {
     callback: (error: ServiceError | null, response: AdvanceResponse) => void,
   ): ClientUnaryCall;
   /**
-   * Carries batches of Next and Current operations on a long-lived stream. Each operation succeeds or fails
-   * independently, but an invalid frame ends the stream.
+   * Carries batches of Next, Current, Reserve, Settle and Stable operations, for uids or keys, on a long-lived stream.
+   * Each operation succeeds or fails independently, but an invalid or incomplete frame ends the stream with an error.
    */
   exchange(): ClientDuplexStream<OpsFrame, OpsReply>;
   exchange(options: Partial<CallOptions>): ClientDuplexStream<OpsFrame, OpsReply>;

@@ -1,19 +1,22 @@
 import { unreachable } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
 import { checked, type OperationOf, OPERATIONS, type OperationType, type Result, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
-import type { Version } from '../../model/version.js';
-import { exchangeCall } from '../../rpc/codec/exchange.js';
-import { callerVersionFromWire } from '../../rpc/codec/model.js';
+import { isNewer, type Version } from '../../model/version.js';
+import { exchangeCall, OP_KIND, type OpsFrame } from '../../rpc/codec/exchange.js';
+import { callerVersionFromWire, deltaToWire, tableToWire } from '../../rpc/codec/model.js';
 import { asIs } from '../../rpc/codec/protobuf.js';
 import { encodeBatch, nextManyCall, withExactText, withRoutingTable } from '../../rpc/codec/seq-service.js';
+import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import * as wire from '../../rpc/gen/seqsvr/v1/seq.js';
 import { UIDS_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import type { CallContext } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import { refusalOf } from '../node.js';
-import type { CounterLocation, Locator } from '../types.js';
-import type { RoutingUpdate } from './frame.js';
+import type { RoutingState } from '../routing-state.js';
+import type { CounterLocation, LocatedOperation, Locator } from '../types.js';
 import type { BatchItem } from './pending-operations.js';
+
+/** Translates between the messages of SeqService and operations, for an AllocSvr and for the test server. */
 
 const { SeqServiceService: SERVICE } = wire;
 
@@ -81,6 +84,28 @@ export function rejectInvalid<Request extends object, Response>(answer: (request
 /** Decodes the request of a unary method. Throws INVALID_ARGUMENT, and the errors of Locator.locate(). */
 export function decodeOperation<Type extends OperationType>(type: Type, request: Requests[Type], node: Locator): OperationOf<Type, CounterLocation> {
   return checked<Type, CounterLocation>(DECODERS[type](request, locateName(nameOf(request), callerVersionFromWire(request.routingVersion), node)));
+}
+
+/** Decodes one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
+export function operationAt(node: Locator, frame: OpsFrame, index: number, located?: CounterLocation): LocatedOperation | SeqError {
+  try {
+    const counter = located ?? node.locate(frame.keys?.at(index) ?? frame.uids.big(index), frame.routingVersion);
+    return checked(decodeColumns(frame, index, counter));
+  } catch (error) {
+    return refusalOf(error);
+  }
+}
+
+function decodeColumns({ kinds, counts, floors, reservationIds }: OpsFrame, index: number, counter: CounterLocation): LocatedOperation {
+  const kind = kinds?.low(index) ?? OP_KIND.plain;
+  const count = counts?.low(index) ?? 1;
+  const floor = floors?.bigFor(index) ?? 0n;
+  const id = reservationIds?.latin1At(index) ?? '';
+  if (kind === OP_KIND.plain) return count === 0 ? { type: 'current', counter, floor } : { type: 'next', counter, count, floor };
+  if (kind === OP_KIND.reserve && count === 1) return { type: 'reserve', counter, id, floor };
+  if (kind === OP_KIND.settle && count === 0) return { type: 'settle', counter, id };
+  if (kind === OP_KIND.stable && count === 0) return { type: 'stable', counter, after: 0n, waitMs: 0 };
+  throw new SeqError('INVALID_ARGUMENT', `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`);
 }
 
 /** Returns the uid or the key of a request, or `undefined` if it has neither. */
@@ -154,4 +179,26 @@ export function encodeItems(items: readonly BatchItem[], version: Version | unde
 /** Returns the UTF-8 of a text with one character for each byte. */
 function bytesOf(text: string): string {
   return Buffer.from(text).toString('latin1');
+}
+
+/** The routing fields of a reply. */
+export interface RoutingUpdate {
+  readonly routing: common.RoutingTable | undefined;
+  readonly routingDelta: common.RoutingDelta | undefined;
+}
+
+/** For a caller whose table is up to date. */
+export const NO_ROUTING_UPDATE: RoutingUpdate = { routing: undefined, routingDelta: undefined };
+
+/** Returns a delta if one is available and shorter, else the full table, or `undefined` if `known` is up to date. */
+export function routingUpdateFor(routing: RoutingState, known: Version): RoutingUpdate | undefined {
+  const { table, updatesSent } = routing;
+  if (table === undefined || !isNewer(table.version, known)) return undefined;
+  const delta = routing.deltaFrom(known);
+  if (delta === undefined) {
+    updatesSent.wholeCount += 1;
+    return { routing: tableToWire(table), routingDelta: undefined };
+  }
+  updatesSent.deltaCount += 1;
+  return { routing: undefined, routingDelta: deltaToWire(delta) };
 }

@@ -1,0 +1,159 @@
+import { once } from 'node:events';
+import { connect, type IncomingHttpHeaders } from 'node:http2';
+import { status } from '@grpc/grpc-js';
+import { expect } from 'chai';
+import { SeqError } from '../../../src/base/errors.js';
+import { type Operation, OPERATIONS, type OperationType } from '../../../src/model/operation.js';
+import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
+import { frameOf } from '../alloc/api/exchange-fixture.js';
+import { type Name, type Protocol, PROTOCOLS } from './protocols.js';
+import { LAST_UID, type Server, SERVERS } from './servers.js';
+
+type WithoutCounter<Each> = Each extends unknown ? Omit<Each, 'counter'> : never;
+/** An operation, and the fields of its answer as text or the code of its error. */
+type Step = readonly [WithoutCounter<Operation<Name>>, Readonly<Record<string, string>> | string];
+
+const INVALID = 'INVALID_ARGUMENT';
+const next = (count = 1, floor = 0n) => ({ type: 'next', count, floor }) as const;
+const current = (floor = 0n) => ({ type: 'current', floor }) as const;
+const advance = (to: bigint) => ({ type: 'advance', to }) as const;
+const reserve = (id: string, floor = 0n) => ({ type: 'reserve', id, floor }) as const;
+const settle = (id: string) => ({ type: 'settle', id }) as const;
+const stable = (after = 0n, waitMs = 0) => ({ type: 'stable', after, waitMs }) as const;
+
+/** Each script runs on a new counter. */
+const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
+  next: [
+    [next(), { first: '1', last: '1' }],
+    [next(1_000_000, 1n), { first: '2', last: '1000001' }],
+    [next(1_000_001), INVALID],
+    [next(1, 2n ** 63n), INVALID],
+  ],
+  current: [
+    [current(), { seq: '0' }],
+    [next(2), { last: '2' }],
+    [current(2n), { seq: '2' }],
+    [current(2n ** 63n), INVALID],
+  ],
+  advance: [
+    [advance(0n), INVALID],
+    [advance(2n ** 40n + 1n), INVALID],
+    [advance(2n ** 40n), { seq: String(2n ** 40n) }],
+    [advance(7n), { seq: String(2n ** 40n) }],
+    [next(), { first: String(2n ** 40n + 1n) }],
+  ],
+  reserve: [
+    [reserve('\u00e9'.repeat(64)), { seq: '1' }],
+    [reserve('other', 1n), { seq: '2' }],
+    [reserve('\u00e9'.repeat(64)), { seq: '1' }],
+    [reserve('\u00e9'.repeat(65)), INVALID],
+  ],
+  settle: [
+    [settle('a'), { outcome: 'unknown' }],
+    [reserve('a'), { seq: '1' }],
+    [settle('a'), { outcome: 'inTime' }],
+    [settle('a'), { outcome: 'inTime' }],
+    [reserve('a'), { seq: '1', lastsMs: '0' }],
+    [settle(''), INVALID],
+  ],
+  stable: [
+    [stable(), { stable: '0', latest: '0', latestStableInMs: '0' }],
+    [reserve('a'), { seq: '1' }],
+    [next(), { first: '2' }],
+    [stable(0n, 1), { stable: '0', latest: '2' }],
+    [settle('a'), { outcome: 'inTime' }],
+    [stable(), { stable: '1', latest: '2' }],
+    [stable(2n ** 63n), INVALID],
+  ],
+};
+
+const FRAME = messageOf(frameOf([{ uid: LAST_UID, count: 0 }]));
+const EXCHANGES: readonly (readonly [string, Buffer, status])[] = [
+  ['whole frames', Buffer.concat([FRAME, FRAME]), status.OK],
+  ['a message that is cut off', FRAME.subarray(0, -1), status.INTERNAL],
+  ['a frame and half a prefix', Buffer.concat([FRAME, FRAME.subarray(0, 3)]), status.INTERNAL],
+  ['a message that is marked as compressed', Buffer.concat([Buffer.of(1), FRAME.subarray(1)]), status.INTERNAL],
+  ['a message that is no frame', messageOf(Buffer.of(0x0f)), status.INTERNAL],
+];
+
+for (const [serverName, start] of Object.entries(SERVERS)) {
+  describe(`the contract of ${serverName}`, () => {
+    let server: Server;
+    let counterCount = 0;
+    const newName = (kind: 'uid' | 'key'): Name => (kind === 'uid' ? BigInt(++counterCount) : `inbox/${++counterCount}`);
+
+    before(async () => {
+      server = await start();
+    });
+    after(() => server.close());
+
+    for (const [protocolName, open] of Object.entries(PROTOCOLS)) {
+      describe(`over ${protocolName}`, () => {
+        let protocol: Protocol;
+
+        async function play(counter: Name, steps: readonly Step[]): Promise<void> {
+          for (const [at, [operation, wanted]] of steps.entries()) {
+            const outcome = await protocol.perform({ ...operation, counter }).then(
+              (answer) => Object.fromEntries(Object.keys(wanted).map((name) => [name, String(answer[name])])),
+              (error: unknown) => (SeqError.is(error) ? error.code : error),
+            );
+            expect(outcome, `step ${at + 1}, ${operation.type}`).to.deep.equal(wanted);
+          }
+        }
+
+        before(async () => {
+          protocol = await open(server.address);
+        });
+        after(() => protocol.close());
+
+        for (const kind of ['uid', 'key'] as const) {
+          for (const type of Object.keys(OPERATIONS) as OperationType[]) it(`serves ${type} for a ${kind}`, () => play(newName(kind), SCRIPTS[type]));
+
+          it(`serves a batch of ${kind}s in order`, async () => {
+            const [one, other] = [newName(kind), newName(kind)];
+            expect(await protocol.nextMany([one, other, one])).to.deep.equal(['1', '1', '2']);
+          });
+
+          it(`ends a long poll for a ${kind} when a write is settled`, async () => {
+            const counter = newName(kind);
+            await play(counter, [[reserve('a'), { seq: '1' }]]);
+            await Promise.all([play(counter, [[stable(0n, 9_000), { stable: '1' }]]), play(counter, [[settle('a'), { outcome: 'inTime' }]])]);
+          });
+        }
+
+        it('counts a key apart from the uid with the same digits, and only the uid exactly', async () => {
+          const uid = newName('uid');
+          await play(uid, [[next(5), { last: '5' }]]);
+          await play(String(uid), [[current(), { seq: '0', exact: 'false' }]]);
+          await play(uid, [[current(), { seq: '5', exact: 'true' }]]);
+        });
+
+        it('rejects a uid outside the set and a key that is empty or too long', async () => {
+          for (const name of [LAST_UID + 1n, '', 'x'.repeat(513)]) await play(name, [[next(), INVALID]]);
+          expect(await protocol.nextMany([LAST_UID + 1n, newName('uid')])).to.deep.equal([INVALID, '1']);
+        });
+      });
+    }
+
+    for (const [what, bytes, code] of EXCHANGES) {
+      it(`ends an Exchange stream with ${status[code]} after ${what}`, async () => {
+        const session = connect(`http://${server.address}`);
+        const stream = session.request({
+          ':method': 'POST',
+          ':path': '/seqsvr.v1.SeqService/Exchange',
+          'content-type': 'application/grpc',
+          te: 'trailers',
+        });
+        const headers: IncomingHttpHeaders = {};
+        for (const event of ['response', 'trailers']) stream.on(event, (more: IncomingHttpHeaders) => Object.assign(headers, more));
+        await once(stream.resume().end(bytes), 'close');
+        session.close();
+        expect(headers['grpc-status']).to.equal(String(code));
+      });
+    }
+  });
+}
+
+function messageOf(body: Buffer): Buffer {
+  return writeMessage(body, Buffer.alloc(PREFIX_BYTES + body.length));
+}

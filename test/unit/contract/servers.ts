@@ -1,0 +1,41 @@
+import { AllocServer } from '../../../src/alloc/server.js';
+import { systemClock as clock } from '../../../src/base/clock.js';
+import { systemRandom as random } from '../../../src/base/random.js';
+import { MemorySeqServer } from '../../../src/client/testing.js';
+import { makeKeySlots } from '../../../src/model/keys.js';
+import { FakeStore } from '../alloc/fake-store.js';
+import { serveStore } from '../alloc/store-over-wire.js';
+
+/** Every server of the contract has the uids from 0 to this one, and key slots. */
+export const LAST_UID = 3_999n;
+
+export interface Server {
+  readonly address: string;
+  close(): unknown;
+}
+
+/** The implementations of SeqService. */
+export const SERVERS: Readonly<Record<string, () => Promise<Server>>> = {
+  'an AllocSvr': startAllocSvr,
+  MemorySeqServer: () => MemorySeqServer.start({ lastUid: LAST_UID }),
+};
+
+async function startAllocSvr(): Promise<Server> {
+  const store = new FakeStore();
+  store.leaseMs = 600_000;
+  store.assign('a', 0, 1, 2, 3, ...store.addKeySlots(makeKeySlots(2 ** 26, new Uint8Array(16))));
+  const storeServer = await serveStore({ store, clock });
+  const options = { id: 'a', listen: '127.0.0.1:0', zone: '', stores: [storeServer.address], renewEveryMs: 1_000, clock, random };
+  const alloc = await AllocServer.start({ ...options, observe: () => undefined, onFatal: (error) => console.error(error) });
+  // The table must name the port that the AllocSvr has picked.
+  store.addresses.set('a', alloc.address);
+  store.version += 1;
+  alloc.node.adopt(store.assignment());
+  return {
+    address: alloc.address,
+    close: () => {
+      alloc.cut();
+      storeServer.cut();
+    },
+  };
+}
