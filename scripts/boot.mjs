@@ -6,7 +6,6 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { build, bundledMain, dist, exitCodeOf, isProgramBuilt, root, stop } from './build.mjs';
 
-const NODE_MIN = [20, 19];
 /** What `npm test` runs, below `test`: the unit tests but the slowest, and one live cluster. `npm run test:full` runs the rest. */
 const QUICK_TESTS = /^(unit\/(?!.*(-sweep|\/heap|\/dev)\.test)|jepsen\/e2e\.)/;
 
@@ -44,11 +43,9 @@ await TASKS[task]();
 
 function checkNode() {
   const [major, minor] = process.versions.node.split('.').map(Number);
-  if (major > NODE_MIN[0] || (major === NODE_MIN[0] && minor >= NODE_MIN[1])) return;
-  stop(
-    `seqsvr needs Node ${NODE_MIN.join('.')} or newer, and this is ${process.versions.node} (${process.execPath}). Get one from https://nodejs.org`,
-    1,
-  );
+  // As `engines` in package.json: these versions can `require` an ES module.
+  if (major > 22 || (major === 22 && minor >= 12) || (major === 20 && minor >= 19)) return;
+  stop(`seqsvr needs Node 20.19, or 22.12 or newer, and this is ${process.versions.node} (${process.execPath}). Get one from https://nodejs.org`, 1);
 }
 
 /** The built form of a program below `test`. */

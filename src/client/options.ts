@@ -8,7 +8,8 @@ import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.
 import { parseKey } from '../model/keys.js';
 import { RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
-import { clientTransport, grpcTransport, type Transport } from '../rpc/transport.js';
+import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.js';
+import type { Transport } from '../rpc/transport.js';
 
 export interface RetryOptions {
   /** Maximum attempts per call, including the first and excluding redirects; in [1, 1000]. Default 32. */
@@ -119,7 +120,7 @@ export interface ClientConfig {
   readonly onWarning: ((message: string) => void) | undefined;
   readonly clock: Clock;
   readonly random: Random;
-  readonly wire: Transport;
+  readonly wire: Dialer;
   /** The client's certificate and trusted CAs; `undefined` without TLS. */
   readonly identity: TlsIdentity | undefined;
 }
@@ -351,11 +352,11 @@ function parseTransport({ tls, token }: SeqClientOptions): Pick<ClientConfig, 'w
   }
   if (tls === undefined) {
     if (token !== undefined) throw invalid('token needs tls: it is never sent in plaintext');
-    return { wire: grpcTransport, identity: undefined };
+    return { wire: grpcDialer(), identity: undefined };
   }
   checkTls(tls);
   const identity = new TlsIdentity(tls);
-  return { wire: clientTransport({ security: { identity, token } }), identity };
+  return { wire: grpcDialer({ identity, token }), identity };
 }
 
 function parseRetry(retry: RetryOptions): Required<RetryOptions> {

@@ -74,6 +74,11 @@ describe('the package in a CommonJS project', function () {
     it('in TypeScript', () =>
       passes('take.test.ts', { 'jest.config.json': typescript, 'tsconfig.json': tsconfig, 'take.test.ts': IMPORTS + JEST_TEST }));
 
+    it('with fake timers', () => {
+      const fake = "jest.useFakeTimers({ doNotFake: ['nextTick'] });\n";
+      return passes('fake.test.cjs', { 'jest.config.json': javascript, 'fake.test.cjs': fake + REQUIRES + JEST_TEST });
+    });
+
     it('in ES modules', () =>
       passes('take.test.mjs', { 'jest.config.json': '{}', 'take.test.mjs': IMPORTS + JEST_TEST }, { NODE_OPTIONS: '--experimental-vm-modules' }));
   });

@@ -2,13 +2,21 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
 import type { CallTarget } from '../misdirected.js';
-import { grpcTransport, type Transport } from '../transport.js';
-import type { Channel } from './channel.js';
+import type { Transport } from '../transport.js';
+import { type Channel, type DialSecurity, GrpcChannel } from './channel.js';
+
+/** The half of a Transport that makes calls. Using it keeps the servers' code out of the client's package. */
+export type Dialer = Pick<Transport, 'channel'>;
+
+/** `security` is `undefined` for plaintext. */
+export function grpcDialer(security?: DialSecurity): Dialer {
+  return { channel: (options) => new GrpcChannel({ ...options, security }) };
+}
 
 /** One channel per address, created on first use. */
 export class ChannelPool {
   readonly #clock: Clock;
-  readonly #transport: Transport;
+  readonly #transport: Dialer;
   readonly #targetAt: ((address: string) => CallTarget) | undefined;
   readonly #isUnref: boolean;
   readonly #channels = new Map<string, Channel>();
@@ -19,13 +27,13 @@ export class ChannelPool {
   /** `targetAt` returns the cluster and node currently expected at an address. See DialOptions for `isUnref`. */
   constructor(options: {
     readonly clock: Clock;
-    readonly wire?: Transport | undefined;
+    readonly wire?: Dialer | undefined;
     readonly targetAt?: (address: string) => CallTarget;
     readonly isUnref?: boolean;
   }) {
     this.#isUnref = options.isUnref ?? false;
     this.#clock = options.clock;
-    this.#transport = options.wire ?? grpcTransport;
+    this.#transport = options.wire ?? grpcDialer();
     this.#targetAt = options.targetAt;
   }
 

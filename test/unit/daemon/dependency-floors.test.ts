@@ -27,8 +27,8 @@ describe('minimum dependency versions', () => {
     const { dependencies, engines } = JSON.parse(readFileSync('package.json', 'utf8'));
     const asked: Readonly<Record<string, string>> = { ...dependencies, node: engines.node };
     for (const { name, least } of MINIMUM_VERSIONS) {
-      const range = asked[name]?.replace(/^(\^|>=)/, '');
-      if (range !== undefined) expect(isAtLeast(range, least), `${name}: ${range}`).to.equal(true);
+      for (const range of asked[name]?.split(' || ') ?? [])
+        expect(isAtLeast(range.replace(/^(\^|>=)/, ''), least), `${name}: ${range}`).to.equal(true);
     }
   });
 
