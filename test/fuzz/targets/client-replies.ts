@@ -147,9 +147,14 @@ class Client {
         const { id } = OpsFrame.decode(bytes);
         const { kind, payload } = this.#frame;
         queueMicrotask(() => {
-          if (kind < ERROR)
-            stream.emit('data', exchangeMethod.responseDeserialize(Buffer.concat([payload, OpsReply.encode({ ...NO_REPLY, id }).finish()])));
-          else stream.emit('error', trailerOf(payload));
+          if (kind >= ERROR) {
+            stream.emit('error', trailerOf(payload));
+            return;
+          }
+          const reply = exchangeMethod.responseDeserialize(Buffer.concat([payload, OpsReply.encode({ ...NO_REPLY, id }).finish()]));
+          stream.emit('data', reply);
+          // An empty reply only acknowledges the frame, and the client would wait a second for the rest.
+          if (!SeqError.is(reply) && reply.opCount === 0) stream.emit('end');
         });
         return true;
       },

@@ -51,8 +51,14 @@ describe('errors', () => {
   it('recognises an error of another copy of the package, and no lookalike', async () => {
     const copy: { SeqError: typeof SeqError } = await import(`${new URL('../../../src/base/errors.js', import.meta.url).href}?copy`);
     const error = new copy.SeqError('TIMEOUT', 'late');
-    expect([error instanceof SeqError, SeqError.is(error), SeqError.is(error, 'TIMEOUT'), SeqError.is(error, 'CLOSED')]).to.deep.equal([false, true, true, false]);
-    for (const other of [JSON.parse(JSON.stringify(error)), Object.assign(new Error('late'), { code: 'TIMEOUT' }), null, 1n]) expect(SeqError.is(other)).to.equal(false);
+    expect([error instanceof SeqError, SeqError.is(error), SeqError.is(error, 'TIMEOUT'), SeqError.is(error, 'CLOSED')]).to.deep.equal([
+      false,
+      true,
+      true,
+      false,
+    ]);
+    for (const other of [JSON.parse(JSON.stringify(error)), Object.assign(new Error('late'), { code: 'TIMEOUT' }), null, 1n])
+      expect(SeqError.is(other)).to.equal(false);
   });
 
   it('adds context without losing what was there', () => {
