@@ -83,7 +83,7 @@ export class Calls {
       const terms = this.#parse('nextMany', options);
       const connection = this.#sets.find(exact(first));
       if (connection !== undefined && this.#trySendMany(connection, targets, terms, resolve)) return;
-      resolve(this.#call({ method: 'nextMany', terms }, (scope) => this.#callSets(targets.map(exact), scope, terms)));
+      resolve(this.#callMany(targets, { terms }, (all, scope) => this.#callSets(all, scope, terms)));
     });
   }
 
@@ -127,8 +127,7 @@ export class Calls {
     const startedMs = this.#config.clock.nowMs();
     const batch = new Batch(connection.cache, targets, (items, hasErrors) => {
       this.#end(connection);
-      if (hasErrors)
-        return resolve(this.#call({ method: 'nextMany', terms, startedMs }, (scope) => callSet(connection, targets.map(exact), scope, terms, items)));
+      if (hasErrors) return resolve(this.#callMany(targets, { terms, startedMs }, (all, scope) => callSet(connection, all, scope, terms, items)));
       this.#stats.answered('nextMany', startedMs);
       resolve(items);
     });
@@ -182,10 +181,30 @@ export class Calls {
     failed?: SeqError,
   ): Promise<Value> {
     const { target } = call;
-    return this.#call(call, async (scope) => {
+    const route = async (scope: CallScope, earlier?: SeqError): Promise<Value> => {
       const connection = this.#sets.find(target) ?? (await this.#sets.connectionFor(target, scope));
-      return connection.withinLimit(() => callOwner(connection.deps, scope, target, (address) => send(connection, address, scope), failed));
+      return connection.withinLimit(() => callOwner(connection.deps, scope, target, (address) => send(connection, address, scope), earlier));
+    };
+    return this.#call(call, (scope) =>
+      route(scope, failed).catch((error: unknown) => (this.#isKeyMoved(target, error) ? route(scope) : Promise.reject(error))),
+    );
+  }
+
+  #callMany(
+    loose: readonly LooseTarget[],
+    call: Pick<Call, 'terms' | 'startedMs'>,
+    run: (targets: readonly Target[], scope: CallScope) => Promise<Items>,
+  ): Promise<Items> {
+    const targets = loose.map(exact);
+    return this.#call({ ...call, method: 'nextMany' }, async (scope) => {
+      const items = await run(targets, scope);
+      return items.some((item, at) => this.#isKeyMoved(targets[at], item)) ? this.#callSets(targets, scope, call.terms) : items;
     });
+  }
+
+  /** Whether a key may have gone to the client's own set, which has just left its keys to the home set of the map. */
+  #isKeyMoved(target: Target | undefined, outcome: unknown): boolean {
+    return typeof target === 'string' && SeqError.is(outcome, 'INVALID_ARGUMENT') && this.#sets.home.cache.table?.keySlots?.isRetired === true;
   }
 
   /** Calls each set independently, so that an unavailable set affects only its own counters. */

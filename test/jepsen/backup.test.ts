@@ -179,6 +179,23 @@ describe('a cluster that is backed up, destroyed and restored', function () {
     console.log(`      ${answeredCount} calls answered before, between and after; auto bump ${String(bump)}`);
   });
 
+  it('does not take an import for traffic', async () => {
+    const first = await TestCluster.start({ stores: 1, allocs: 1, storeConfig: { geometry } });
+    const second = await TestCluster.prepare({ stores: 1, allocs: 1, storeConfig: { geometry } });
+    clusters.push(first, second);
+    const [table, snapshot] = [first.path('counters.csv'), first.path('a.snap')];
+    writeFileSync(table, 'uid,seq\n101,5000000000\n201,3000000\n202,2000000\n');
+    await ok(first, 'import', '--from', 'csv', '--file', table, '--yes', '--endpoints', first.storeEndpoints);
+    await ok(first, 'snapshot', 'save', snapshot, '--endpoints', first.storeEndpoints);
+    await first.killAll();
+    const where = ['--config', second.configOf('store-1'), '--data-dir', second.path('restored'), '--confirm', second.clusterId];
+    const { bump } = await bringUp(second, ['snapshot', 'restore', snapshot, ...where, '--bump', 'auto']);
+    expect(bump).to.equal('10000000');
+    await using client = await SeqClient.connect({ endpoints: second.endpoints });
+    expect(await client.next(7)).to.equal(10_010_001n);
+    expect(Number(await client.next(101))).to.be.within(5_010_000_000, 10_011_000_000);
+  });
+
   async function prepared(): Promise<TestCluster> {
     const cluster = await TestCluster.prepare({ allocs: 2, storeConfig: { geometry, keySlots: 0 } });
     clusters.push(cluster);

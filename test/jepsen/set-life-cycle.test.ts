@@ -50,11 +50,15 @@ describe('the life cycle of two sets', function () {
   it('adds a set under running clients and gateways without a failed call', async () => {
     const first = await Steady.start({ endpoints: home.endpoints, uids: [2n], history, clients: 1 });
     await using client = await SeqClient.connect({ endpoints: home.endpoints });
+    await using ofWest = await SeqClient.connect({ endpoints: west.endpoints });
     try {
       await post(home, 'uids/3:next');
       await post(west, `uids/${SET_SIZE + 3}:next`);
       const { stderr } = await ok(home, `set add west --seeds ${west.storeEndpoints} --yes`);
       expect(stderr).to.include('save a new snapshot');
+      // These two still have a table in which the new set serves keys.
+      expect(await ofWest.nextManyKeys([KEY])).to.deep.equal([1n]);
+      expect(await post(west, 'keys:next', { key: KEY })).to.equal(2n);
       expect(await client.next(SET_SIZE + 3)).to.equal(2n);
       expect([await post(home, `uids/${SET_SIZE + 3}:next`), await post(west, 'uids/3:next')]).to.deep.equal([3n, 2n]);
       await expectOneKeyCounter();
