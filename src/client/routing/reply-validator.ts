@@ -157,7 +157,8 @@ export class ReplyValidator {
   }
 
   #recordError(address: string, thrown: SeqError): SeqError {
-    if (thrown.seenVersion !== undefined) this.#watermarks.recordVersion(thrown.seenVersion);
+    // The version of another cluster says nothing about this one.
+    if (thrown.seenVersion !== undefined && thrown.misdirected !== 'cluster') this.#watermarks.recordVersion(thrown.seenVersion);
     return atAddress(asRemote(thrown), address);
   }
 
@@ -187,7 +188,8 @@ export class ReplyValidator {
     if (routing !== undefined) this.#needsFullTable = false;
     const { table } = this.#cache;
     if (!applied || table === undefined) return;
-    this.#watermarks.recordVersion(table.version);
+    if (table.version.generation === previous.generation) this.#watermarks.recordVersion(table.version);
+    else this.#watermarks.startGeneration(table.version);
     this.#onMoved();
     this.#events.onTable(table, previous);
   }
@@ -256,7 +258,6 @@ export class HighWatermarks implements Floors {
   #insertCount = 0;
   /** The highest epoch received, indexed by section. Grows on demand. */
   #epochs = new Float64Array(0);
-  #generation = 0;
   #newestVersion: Version = NO_VERSION;
 
   /** Returns the offset of the uid's watermark for floorLow() and floorHigh(), or -1 if it has none. */
@@ -321,10 +322,13 @@ export class HighWatermarks implements Floors {
   /** Records a table version that a server reported in an answer or an error. */
   recordVersion(version: Version): void {
     if (!isNewer(version, this.#newestVersion)) return;
+    if (version.generation === this.#newestVersion.generation) this.#newestVersion = version;
+    else this.startGeneration(version);
+  }
+
+  /** Forgets all epochs, which start over with a restore. The generation of a cluster that replaces another may be any. */
+  startGeneration(version: Version): void {
     this.#newestVersion = version;
-    if (version.generation === this.#generation) return;
-    // Epochs start over in a new generation, so they cannot be compared with earlier ones.
-    this.#generation = version.generation;
     this.#epochs.fill(0);
   }
 
