@@ -7,6 +7,7 @@ import { CONSOLE_MUTANTS } from './console-mutants.js';
 import { DAEMON_MUTANTS } from './daemon-mutants.js';
 import { GATEWAY_MUTANTS } from './gateway-mutants.js';
 import { IDENTITY_MUTANTS } from './identity-mutants.js';
+import { MISTAKE_MUTANTS } from './mistake-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
@@ -26,6 +27,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...DAEMON_MUTANTS,
   ...GATEWAY_MUTANTS,
   ...IDENTITY_MUTANTS,
+  ...MISTAKE_MUTANTS,
   ...MODEL_MUTANTS,
   ...RAFT_MUTANTS,
   ...RPC_MUTANTS,

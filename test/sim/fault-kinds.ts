@@ -51,9 +51,28 @@ export const ALL_FAULTS = [...FAULTS, ...LATER_FAULTS, ...EVERYDAY_FAULTS, ...ST
 
 export type FaultKind = (typeof ALL_FAULTS)[number];
 
-/** One fault of a schedule: its own dice, so that taking others away changes nothing about it. */
+/** What operators get wrong, and the rare procedures that go with it. They have runs of their own: see mistakes/run.ts. */
+export const MISTAKES = [
+  'strangerAtAddresses',
+  'rehearsalAtAddresses',
+  'setsSwapAddresses',
+  'emptyStores',
+  'emptyServers',
+  'restore',
+  'rehearsal',
+  'setAdd',
+] as const;
+
+export type MistakeKind = (typeof MISTAKES)[number];
+
+export function isMistake(kind: FaultKind | MistakeKind): kind is MistakeKind {
+  return MISTAKES.some((mistake) => mistake === kind);
+}
+
+/** One entry of a schedule. */
 export interface Fault {
   readonly atMs: number;
-  readonly kind: FaultKind;
+  readonly kind: FaultKind | MistakeKind;
+  /** Seeds its own random choices, so that removing other entries does not change it. */
   readonly dice: number;
 }

@@ -3,7 +3,7 @@ import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
 import { DiskFaults } from './disk-faults.js';
 import { EverydayFaults } from './everyday-faults.js';
-import type { Fault, FaultKind } from './fault-kinds.js';
+import { type Fault, type FaultKind, isMistake } from './fault-kinds.js';
 import { NetworkFaults } from './network-faults.js';
 import { OperatorFaults } from './operator-faults.js';
 import type { SimProcess } from './process.js';
@@ -45,6 +45,7 @@ export class FaultInjector {
 
   inject({ kind, dice }: Fault): void {
     const { world, stores, allocs, options } = this.#cluster;
+    if (isMistake(kind)) throw new Error(`${kind} needs a run with the option 'mistakes'`);
     if (world.nowMs < this.#disks.quietUntilMs) return;
     const random = new SeededRandom(dice);
     const alloc = random.pick(allocs);

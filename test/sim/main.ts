@@ -4,10 +4,11 @@ import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { projectRoot } from '../project-root.js';
 import type { Fault } from './fault-kinds.js';
-import { drawOptions, type SimOptions } from './options.js';
+import { drawMistakeOptions, drawOptions, type SimOptions } from './options.js';
 import { runSeeds } from './pool.js';
 import { simulate, type SimResult } from './run.js';
 import { shrink } from './shrink.js';
+import { MISTAKE_SITUATIONS, SITUATIONS } from './situations.js';
 import { neverReached, Tally } from './tally.js';
 import type { Failure } from './summary.js';
 
@@ -15,6 +16,7 @@ const USAGE = `npm run sim -- --seed S [--log] [--no-shrink] [--save FILE] one s
 npm run sim -- --file FILE                                 a seed that was saved, with its options and faults
 npm run sim -- --seeds N [--first S] [--minutes M] [--workers W] [--fail-fast] [--nightly]
                                                            many seeds; --nightly fails when a situation was never reached
+npm run sim -- --mistakes ...                              with --seed or --seeds: operators' mistakes instead of faults
 npm run sim -- --speed                                     simulated hours per CPU-minute of 5 StoreSvr, 4 AllocSvr, 20 clients`;
 
 /** What was asked for cannot be done as it is. */
@@ -62,6 +64,7 @@ const { values } = parseArgs({
     log: { type: 'boolean', default: false },
     'fail-fast': { type: 'boolean', default: false },
     nightly: { type: 'boolean', default: false },
+    mistakes: { type: 'boolean', default: false },
     speed: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
   },
@@ -71,7 +74,7 @@ process.exitCode = await main();
 
 async function main(): Promise<number> {
   try {
-    if (values.seed !== undefined) return await replay(drawOptions(whole(values.seed, 'seed')), undefined);
+    if (values.seed !== undefined) return await replay((values.mistakes ? drawMistakeOptions : drawOptions)(whole(values.seed, 'seed')), undefined);
     if (values.file !== undefined) return await replayFile(values.file);
     if (values.speed) return await speed();
     if (values.seeds !== undefined || values.minutes !== undefined) return await many();
@@ -93,6 +96,7 @@ async function many(): Promise<number> {
     count: values.seeds === undefined ? Number.MAX_SAFE_INTEGER : whole(values.seeds, 'seeds'),
     minutes: values.minutes === undefined ? undefined : whole(values.minutes, 'minutes'),
     workerCount: values.workers === undefined ? availableParallelism() : whole(values.workers, 'workers'),
+    isMistakes: values.mistakes,
     onSummary: (summary) => {
       tally.add(summary);
       const { seed, failure } = summary;
@@ -105,7 +109,7 @@ async function many(): Promise<number> {
   const { user, system } = process.cpuUsage(before);
   console.log(tally.show((user + system) / 60e6));
   for (const [place, { failure }] of failed.slice(0, 3).entries()) await tell(failure, place === 0);
-  const missed = values.nightly ? neverReached(tally.situations) : [];
+  const missed = values.nightly ? neverReached(tally.situations, values.mistakes ? MISTAKE_SITUATIONS : SITUATIONS) : [];
   for (const name of missed) console.log(`never reached: ${name}`);
   return failed.length === 0 && missed.length === 0 ? 0 : 1;
 }
@@ -138,7 +142,9 @@ async function tell({ violations, options, schedule, recent }: Failure, isFirst 
   console.log(recent.slice(-RECENT_SHOWN).join('\n'));
   for (const { kind, why, atMs } of violations) console.log(`${kind} at ${atMs.toFixed(3)} ms: ${why}`);
   console.log(`options: ${JSON.stringify(options)}`);
-  console.log(`again: npm run sim -- ${values.file === undefined ? `--seed ${options.seed}` : `--file ${values.file}`}`);
+  console.log(
+    `again: npm run sim -- ${values.file === undefined ? `${values.mistakes ? '--mistakes ' : ''}--seed ${options.seed}` : `--file ${values.file}`}`,
+  );
   const [first] = violations;
   if (values['no-shrink'] || values['fail-fast'] || !isFirst || first === undefined) return;
   Error.stackTraceLimit = 0;

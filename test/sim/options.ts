@@ -53,6 +53,17 @@ export interface SimOptions {
   readonly keys?: KeyOptions | undefined;
   /** Absent in older saved runs, which have no writers and readers. */
   readonly sync?: SyncOptions | undefined;
+  /** Makes this a run of mistakes. Of the options above it uses the sizes, the timing, the network and the crashes. */
+  readonly mistakes?: MistakeOptions;
+}
+
+export interface MistakeOptions {
+  /** The number of sets before the first mistake. */
+  readonly setCount: number;
+  /** The number of mistakes in the schedule. */
+  readonly count: number;
+  /** Sets other than the home set are created with key slots, which `set add` must retire. */
+  readonly membersHaveKeySlots: boolean;
 }
 
 export interface KeyOptions {
@@ -152,6 +163,33 @@ export function drawOptions(seed: number, overrides: Partial<SimOptions> = {}): 
     sync: drawSync(new SeededRandom(seed ^ 0x5c0000)),
   };
   return { ...options, ...overrides };
+}
+
+/** The options of a run of mistakes. Clocks stay within the drift bound, and the network loses little. */
+export function drawMistakeOptions(seed: number, overrides: Partial<SimOptions> = {}): SimOptions {
+  const random = new SeededRandom(seed ^ 0x0095);
+  const drawn = drawOptions(seed);
+  return {
+    ...drawn,
+    storeCount: random.pick([1, 1, 3]),
+    allocCount: random.pick([1, 2, 3]),
+    clientCount: random.pick([3, 6]),
+    callsPerSecond: random.pick([1, 3]),
+    sectionCount: random.pick([1, 4]),
+    uidsPerSection: 100,
+    uidCount: 12,
+    net: { ...drawn.net, loss: Math.min(drawn.net.loss, 0.01) },
+    skewPpm: random.below(drawn.driftPpm + 1),
+    isBeyondDrift: false,
+    isFoundedByOlder: false,
+    faults: (['storeKill', 'allocKill', 'allocDrain'] as const).filter(() => random.chance(0.4)),
+    faultEveryMs: 8_000,
+    safetyMs: 60_000,
+    keys: { slotCount: 1_000, slotsPerSection: 500 },
+    sync: undefined,
+    mistakes: { setCount: random.pick([1, 2, 2, 3]), count: 3, membersHaveKeySlots: random.chance(0.7) },
+    ...overrides,
+  };
 }
 
 /** Most runs have fewer slots than keys, so that keys share counters. */

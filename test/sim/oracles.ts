@@ -21,6 +21,8 @@ export type ViolationKind =
   | 'raft'
   | 'stateHash'
   | 'lost'
+  | 'stranger'
+  | 'rejected'
   | 'stuck'
   | 'bug';
 

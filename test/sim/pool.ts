@@ -8,6 +8,8 @@ export interface PoolOptions {
   /** No seed begins after so many minutes. */
   readonly minutes?: number | undefined;
   readonly workerCount: number;
+  /** Plays mistakes instead of faults. */
+  readonly isMistakes?: boolean;
   /** Returns whether that is enough: no seed begins after it. */
   readonly onSummary: (summary: RunSummary) => boolean;
 }
@@ -15,7 +17,7 @@ export interface PoolOptions {
 type Answer = { readonly summary: RunSummary } | { readonly seed: number; readonly crash: string };
 
 /** Runs seeds [first, first + count) on so many threads. Rejects when a run throws what it should not. */
-export async function runSeeds({ first, count, minutes, workerCount, onSummary }: PoolOptions): Promise<void> {
+export async function runSeeds({ first, count, minutes, workerCount, isMistakes = false, onSummary }: PoolOptions): Promise<void> {
   const endAtMs = minutes === undefined ? Number.POSITIVE_INFINITY : performance.now() + minutes * 60_000;
   let next = first;
   let isEnough = false;
@@ -23,12 +25,12 @@ export async function runSeeds({ first, count, minutes, workerCount, onSummary }
   const heard = (summary: RunSummary): void => {
     if (onSummary(summary)) isEnough = true;
   };
-  await Promise.all(Array.from({ length: Math.min(workerCount, count) }, () => work(take, heard)));
+  await Promise.all(Array.from({ length: Math.min(workerCount, count) }, () => work(isMistakes ? 'mistakes' : 'seeds', take, heard)));
 }
 
-function work(take: () => number | undefined, onSummary: (summary: RunSummary) => void): Promise<void> {
+function work(workerData: 'seeds' | 'mistakes', take: () => number | undefined, onSummary: (summary: RunSummary) => void): Promise<void> {
   return new Promise((resolve, reject) => {
-    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: 'seeds', resourceLimits: { maxYoungGenerationSizeMb: 64 } });
+    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData, resourceLimits: { maxYoungGenerationSizeMb: 64 } });
     const step = (): void => {
       const seed = take();
       if (seed === undefined) void worker.terminate().then(() => resolve(), reject);

@@ -6,6 +6,7 @@ import { SimCluster } from './cluster.js';
 import { type CounterId, KEYS, keySlotsOf, showCounter } from './counter-id.js';
 import type { Fault } from './fault-kinds.js';
 import { FaultInjector } from './faults.js';
+import { MistakeRun } from './mistakes/run.js';
 import { OnlineCheck } from './online-check.js';
 import type { SimOptions } from './options.js';
 import { Oracles, type Violation, type ViolationKind } from './oracles.js';
@@ -46,7 +47,7 @@ export async function simulate(
   schedule: readonly Fault[] = drawSchedule(options),
   onLine?: (line: string) => void,
 ): Promise<SimResult> {
-  const run = new Run(options, schedule, onLine);
+  const run = options.mistakes === undefined ? new Run(options, schedule, onLine) : new MistakeRun(options, schedule, onLine);
   await run.play();
   return run.result();
 }

@@ -1,5 +1,5 @@
 import { SeededRandom } from '../unit/seeded-random.js';
-import type { Fault } from './fault-kinds.js';
+import { type Fault, MISTAKES } from './fault-kinds.js';
 import type { SimOptions } from './options.js';
 
 /** The mean time between two faults of writers and readers. */
@@ -8,7 +8,13 @@ const APP_FAULT_EVERY_MS = 6_000;
 /** The faults of a run, in order, each with dice of its own. */
 export function drawSchedule(options: SimOptions): readonly Fault[] {
   const ofApps = { ...options, seed: options.seed ^ 0xa990000, faults: options.sync?.faults ?? [], faultEveryMs: APP_FAULT_EVERY_MS };
-  return [...drawFaults(options), ...drawFaults(ofApps)].sort((one, other) => one.atMs - other.atMs);
+  return [...drawFaults(options), ...drawFaults(ofApps), ...drawMistakes(options)].sort((one, other) => one.atMs - other.atMs);
+}
+
+/** Each mistake waits until the one before it is repaired, so only their order matters. */
+function drawMistakes({ seed, mistakes }: SimOptions): readonly Fault[] {
+  const random = new SeededRandom(seed ^ 0x3157a6e);
+  return Array.from({ length: mistakes?.count ?? 0 }, () => ({ atMs: 0, kind: random.pick(MISTAKES), dice: random.below(2 ** 31) }));
 }
 
 function drawFaults(options: SimOptions): readonly Fault[] {

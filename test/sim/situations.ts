@@ -1,4 +1,4 @@
-import { ALL_FAULTS } from './fault-kinds.js';
+import { ALL_FAULTS, MISTAKES } from './fault-kinds.js';
 
 /** What must come about now and then, or the simulator does not test what it is there for: events of the product, and faults that were carried out. */
 export const SITUATIONS: readonly string[] = [
@@ -67,4 +67,19 @@ export const SITUATIONS: readonly string[] = [
   'writer.storedAgain',
   'writer.storedOnce',
   'writer.unknownOutcome',
+];
+
+/** What runs of mistakes must reach. */
+export const MISTAKE_SITUATIONS: readonly string[] = [
+  ...MISTAKES.map((kind) => `mistake.${kind}`),
+  'restore.home',
+  'restore.member',
+  'restore.atNewAddresses',
+  'restore.fromBeforeSetAdd',
+  'restore.withOutdatedMap',
+  'restore.ofRestoredCluster',
+  'restore.withoutLineage',
+  'stranger.ofRelease020',
+  'stranger.served',
+  'rehearsal.served',
 ];

@@ -44,6 +44,6 @@ export class Tally {
 }
 
 /** Situations that a night of seeds must have seen and has not: then the seeds have become too tame. */
-export function neverReached(reached: ReadonlyMap<string, number>): readonly string[] {
-  return SITUATIONS.filter((name) => !reached.has(name));
+export function neverReached(reached: ReadonlyMap<string, number>, expected = SITUATIONS): readonly string[] {
+  return expected.filter((name) => !reached.has(name));
 }

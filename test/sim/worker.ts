@@ -1,5 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { drawOptions } from './options.js';
+import { drawMistakeOptions, drawOptions } from './options.js';
 import { simulate } from './run.js';
 import { summaryOf } from './summary.js';
 
@@ -19,13 +19,14 @@ function serve(): void {
 }
 
 async function runSeed(seed: number) {
-  const summary = summaryOf(await simulate(drawOptions(seed)));
+  const options = workerData === 'mistakes' ? drawMistakeOptions(seed) : drawOptions(seed);
+  const summary = summaryOf(await simulate(options));
   if (seed % TWICE_EVERY_SEEDS !== 0 || summary.failure !== undefined) return summary;
-  const again = await simulate(drawOptions(seed));
+  const again = await simulate(options);
   if (again.hash === summary.hash) return summary;
   const why = `seed ${seed} is not deterministic: its events hash to ${summary.hash}, and the second time to ${again.hash}`;
-  const { options, schedule, recent } = again;
+  const { schedule, recent } = again;
   return { ...summary, failure: { violations: [{ kind: 'bug' as const, why, atMs: 0 }], options, schedule, recent } };
 }
 
-if (workerData === 'seeds') serve();
+if (workerData === 'seeds' || workerData === 'mistakes') serve();

@@ -1,0 +1,70 @@
+import { expect } from 'chai';
+import type { MistakeKind } from './fault-kinds.js';
+import { CALM } from './net.js';
+import { drawMistakeOptions, type SimOptions } from './options.js';
+import { runSeeds } from './pool.js';
+import { simulate } from './run.js';
+
+const SEEDS = 16;
+
+/** Two small sets with the default timing, and no faults. */
+const TWO_SETS: Partial<SimOptions> = {
+  storeCount: 1,
+  allocCount: 1,
+  clientCount: 3,
+  callsPerSecond: 3,
+  leaseMs: 2_600,
+  renewEveryMs: 500,
+  heartbeatMs: 100,
+  electionMinMs: 500,
+  net: CALM,
+  faults: [],
+  mistakes: { setCount: 2, count: 0, membersHaveKeySlots: true },
+};
+
+/** Release 0.2.0 fails every row. The mutants in test/mutants/mistake-mutants.ts show that each can still fail. */
+const SCENARIOS: readonly (readonly [title: string, kind: MistakeKind, seeds: readonly number[]])[] = [
+  ['takes no number from a starting node of another cluster', 'strangerAtAddresses', [14, 19]],
+  ['takes no number from another cluster at the seeds of a set', 'strangerAtAddresses', [2, 4, 8]],
+  ['takes no number from a rehearsal at the addresses of production', 'rehearsalAtAddresses', [1, 8]],
+  ['recovers after two sets have swapped addresses', 'setsSwapAddresses', [1, 9]],
+  ['repeats no number when the stores start empty', 'emptyStores', [1, 2, 8]],
+  ['repeats no number for running clients when all servers start empty', 'emptyServers', [1, 8]],
+  ['serves keys from one set after a restore from before set add', 'restore', [2, 17, 22]],
+  ['links a restored home set again', 'restore', [8, 9, 12]],
+  ['keeps the clients of a rehearsal away from production', 'rehearsal', [1, 8]],
+  ['serves a new set to running clients', 'setAdd', [1, 2]],
+];
+
+describe('simulated sets under mistakes', function () {
+  this.timeout(300_000);
+
+  for (const [title, kind, seeds] of SCENARIOS) {
+    it(title, async () => {
+      for (const seed of seeds) {
+        const { violations } = await simulate(drawMistakeOptions(seed, TWO_SETS), [{ atMs: 0, kind, dice: seed }]);
+        expect(violations, `seed ${seed}`).to.deep.equal([]);
+      }
+    });
+  }
+
+  it(`repeats no number and recovers with seeds 1 to ${SEEDS}`, async () => {
+    const failures: string[] = [];
+    await runSeeds({
+      first: 1,
+      count: SEEDS,
+      workerCount: 2,
+      isMistakes: true,
+      onSummary: ({ seed, failure }) => {
+        if (failure !== undefined) failures.push(`${failure.violations[0]?.why}; replay with: npm run sim -- --mistakes --seed ${seed}`);
+        return false;
+      },
+    });
+    expect(failures).to.deep.equal([]);
+  });
+
+  it('replays a seed exactly, including its restores and commands', async () => {
+    const play = () => simulate(drawMistakeOptions(1, TWO_SETS), [{ atMs: 0, kind: 'restore', dice: 1 }]);
+    expect((await play()).hash).to.equal((await play()).hash);
+  });
+});
