@@ -209,7 +209,10 @@ export class CallLimiter {
 
   #endOldest(reason: string): void {
     const [oldest] = this.#unfinished.keys();
-    if (oldest !== undefined) this.#endUnfinished(oldest, reason);
+    if (oldest === undefined) return;
+    // A client may open a stream long before it has something to send.
+    if (oldest.isIdleStream) this.#unfinished.delete(oldest);
+    else this.#endUnfinished(oldest, reason);
   }
 
   #endUnfinished(call: LimitedCall, reason: string): void {
@@ -292,6 +295,11 @@ class LimitedCall extends ServerInterceptingCall {
 
   get startedMs(): number {
     return this.#startedMs;
+  }
+
+  /** Whether this is a stream of requests that holds no part of a message. */
+  get isIdleStream(): boolean {
+    return this.#isStream && (this.#reader?.heldBytes ?? 0) === 0;
   }
 
   override start(listener: Listener): void {

@@ -217,6 +217,17 @@ describe('limiters of a gRPC server', () => {
     expect(countedOf('GetRoute')).to.deep.equal({ startedCount: 1, handled: [[Number(RESOURCE_EXHAUSTED), 1]], tookMs: REQUEST_MAX_MS });
   });
 
+  it('keeps a stream open that has sent nothing yet, but not one with half a first message', async () => {
+    const session = await http2();
+    halfCall(session, SeqServiceService.watch.path);
+    const half = halfCall(session, SeqServiceService.watch.path);
+    half.write(Buffer.of(0, 0, 0, 0, 9, 1));
+    await until(() => (server.underWay['requestBytes'] ?? 0) > 0);
+    clock.advance(REQUEST_MAX_MS + 2_000);
+    expect(await statusOf(half)).to.equal(RESOURCE_EXHAUSTED);
+    expect(server.stats.calls.unfinishedCount).to.equal(1);
+  });
+
   it('serves a burst in which the headers of all calls arrive before their requests', async () => {
     const calls: ClientHttp2Stream[] = [];
     for (let count = 0; count < FULL_CONNECTIONS_PER_ADDRESS_MAX; count++) {
