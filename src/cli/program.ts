@@ -42,7 +42,7 @@ export async function runAndExit(args: readonly string[]): Promise<void> {
   function onLostOutput(error: Error & { readonly code?: string }): void {
     // A reader that closes the pipe early (`| head`) is not an error.
     if (error.code === 'EPIPE' || isService) return;
-    processOutput.talk(`error: what this command printed could not be written, and is lost: ${error.message}`);
+    processOutput.talk(`error: cannot write the output: ${error.message}`);
     process.exit(EXIT.failed);
   }
   process.stdout.on('error', onLostOutput);
@@ -119,7 +119,7 @@ export async function chooseCommand(
   try {
     const { chosen, shown, format } = await parse(withoutDashes(args), name, streams);
     if (chosen !== undefined && format === 'id' && !hasIds(path))
-      throw new SeqError('INVALID_ARGUMENT', `-o id is for lists, and ${path.join(' ')} prints none; there are ${FORMATS.join(', ')}`);
+      throw new SeqError('INVALID_ARGUMENT', `${path.join(' ')} does not support -o id; use one of ${FORMATS.join(', ')}`);
     if (shown !== '') streams.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, related));
     return chosen;
   } catch (cause) {
@@ -205,7 +205,7 @@ function addNoun(
 /** Returns the advice to print if an administrative change has an unknown outcome. */
 function unknownOutcomeAdvice(args: readonly string[]): string | undefined {
   const lookAt = NOUNS[pathOf(args)[0] ?? '']?.lookAt;
-  return lookAt === undefined ? undefined : `whether it was done is not known; 'seqctl ${lookAt}' shows what is`;
+  return lookAt === undefined ? undefined : `the change may have been applied; check with 'seqctl ${lookAt}'`;
 }
 
 /** Adds a suggestion to yargs' error for an unknown command or flag. `page` returns the command's help. */
@@ -214,7 +214,7 @@ async function usageMessage(message: string, args: readonly string[], page: () =
   if (word !== undefined) {
     const [group] = pathOf(args.slice(0, args.indexOf(word)));
     const reason = NOT_HERE[`${group} ${word}`];
-    if (reason !== undefined) return `there is no ${group} ${word}: ${reason}`;
+    if (reason !== undefined) return `unknown command '${group} ${word}': ${reason}`;
     return unknownCommand(word, group === undefined ? Object.keys(COMMANDS) : (COMMANDS[group] ?? []));
   }
   const flag = /^Unknown arguments?: ([^,]+)/.exec(message)?.[1];

@@ -79,5 +79,5 @@ interface Port {
  */
 export function checkExposure({ key, address, isProtected }: Port, isInsecure: boolean): void {
   if (isInsecure || address === undefined || isProtected || isLoopback(address)) return;
-  throw fields.invalid(`${key}: others can reach ${address} and nothing protects it: it needs tls, or insecure: true, or an address on loopback`);
+  throw fields.invalid(`${key}: others can reach ${address} without authentication: set tls, use a loopback address, or set insecure: true`);
 }

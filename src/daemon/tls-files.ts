@@ -46,7 +46,7 @@ interface WatchedFiles {
  */
 export function watchTlsFiles(files: TlsFiles, { clock, log }: { readonly clock: Clock; readonly log: ComponentLog<'security'> }): WatchedFiles {
   let seen = readTls(files);
-  const identity = new TlsIdentity(seen, { mayBelieveNobody: true });
+  const identity = new TlsIdentity(seen, { allowsNoRoots: true });
   for (const reason of identity.problems) log.write('error', 'certificatePassedOver', { ca: files.ca, cert: files.cert, reason });
   warnIfExpiring(identity.material);
   const close = every(clock, RELOAD_EVERY_MS, () => {
@@ -119,6 +119,6 @@ function pemOf(der: Buffer, file: string): string {
   }
   throw new SeqError(
     'INVALID_ARGUMENT',
-    `the file '${file}' is neither PEM nor a certificate or key in DER; of a .pfx 'openssl pkcs12 -in FILE -nodes' makes PEM`,
+    `the file '${file}' is neither PEM nor a certificate or key in DER; convert a .pfx file with 'openssl pkcs12 -in FILE -nodes'`,
   );
 }

@@ -28,11 +28,11 @@ export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
   if ((cert === undefined) !== (key === undefined)) throw invalidMaterial('a certificate and its key must both be given, but one of them is missing');
   const { certificates: roots, problems } = readCertificates(ca);
   const isEmpty = !ca.includes('-----BEGIN ');
-  const isBelieving = roots.some(({ certificate }) => isRoot(certificate));
-  const rootless = isBelieving
+  const hasRoot = roots.some(({ certificate }) => isRoot(certificate));
+  const rootless = hasRoot
     ? []
     : roots.slice(0, 1).map(({ certificate: { subject, issuer } }) => {
-        return `no root is in it: ${quoteName(subject)} is signed by ${quoteName(issuer)}, which is missing`;
+        return `no root certificate found: ${quoteName(subject)} is signed by ${quoteName(issuer)}, which is missing`;
       });
   const own = cert === undefined || key === undefined ? undefined : ownMaterial(cert, key);
   // Never reduce the roots to an empty string, because Node would then trust its built-in public roots.
@@ -40,10 +40,10 @@ export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
   return {
     material: { ca: trusted, ...own?.material },
     problems: [
-      ...(isEmpty ? ['the roots hold no certificate'] : [...problems, ...rootless].map((problem) => `the roots: ${problem}`)),
+      ...(isEmpty ? ['the CA file contains no certificate'] : [...problems, ...rootless].map((problem) => `CA file: ${problem}`)),
       ...(own?.problems ?? []),
     ],
-    hasRoot: isBelieving,
+    hasRoot,
   };
 }
 
@@ -53,12 +53,12 @@ function ownMaterial(cert: string, key: string): { readonly material: Pick<TlsMa
   // Empty strings mean that there is no certificate.
   if (cert === '' && key === '') return asGiven();
   const { certificates, problems: found } = readCertificates(cert);
-  const problems = found.map((problem) => `the certificate: ${problem}`);
+  const problems = found.map((problem) => `certificate file: ${problem}`);
   const read = readPrivateKeys(key);
-  if ('problem' in read) return asGiven(`the key: ${read.problem}`);
+  if ('problem' in read) return asGiven(`key file: ${read.problem}`);
   const pairs = certificates.flatMap((leaf) => read.keys.filter((own) => leaf.certificate.checkPrivateKey(own.key)).map((own) => ({ leaf, own })));
   const [pair] = pairs;
-  if (pair === undefined) return asGiven(...problems, 'the key is that of another certificate');
+  if (pair === undefined) return asGiven(...problems, 'the private key does not match the certificate');
   const { leaf, own } = pair;
   const chain = leaf === certificates[0] ? certificates : orderChain(leaf, certificates);
   return { material: { cert: chain.map((each) => each.text).join(''), key: own.text }, problems };
@@ -77,14 +77,15 @@ export function readPrivateKeys(pem: string): { readonly keys: readonly [PemKey,
   const [first, ...others] = read.flatMap((each) => ('problem' in each ? [] : [each]));
   if (first !== undefined) return { keys: [first, ...others] };
   return {
-    problem: [...read.flatMap((each) => ('problem' in each ? [each.problem] : [])), ...problems, 'there is no private key in it (PEM)'][0] ?? '',
+    problem: [...read.flatMap((each) => ('problem' in each ? [each.problem] : [])), ...problems, 'no PEM private key found'][0] ?? '',
   };
 }
 
 function readPrivateKey({ label, text }: PemBlock): PemKey | { readonly problem: string } {
   if (label.startsWith('ENCRYPTED') || /^Proc-Type: .*ENCRYPTED/m.test(text))
     return {
-      problem: "it has a passphrase, which is not supported: remove it ('openssl pkey -in KEY -out NEW'), and let only its owner read the file",
+      problem:
+        "it has a passphrase, which is not supported: remove it with 'openssl pkey -in KEY -out NEW', and make the file readable only by its owner",
     };
   try {
     return { key: createPrivateKey(text), text };
@@ -109,7 +110,7 @@ function quoteName(name: string): string {
 }
 
 export function invalidMaterial(reason: string, cause?: unknown): SeqError {
-  return new SeqError('INVALID_ARGUMENT', `TLS: certificate, key and roots must be PEM and belong together: ${reason}`, { cause });
+  return new SeqError('INVALID_ARGUMENT', `invalid TLS credentials: ${reason}`, { cause });
 }
 
 /** One PEM block, formatted as OpenSSL expects. */
@@ -143,7 +144,7 @@ export function readPem(text: string): Pem {
   const blocks: PemBlock[] = [];
   const problems: string[] = [];
   let open: { readonly label: string; readonly line: number; readonly headers: string[]; data: string; isValid: boolean } | undefined;
-  const reportUnterminated = (line: number): void => void problems.push(`the block that begins in line ${line} has no end: is the file whole?`);
+  const reportUnterminated = (line: number): void => void problems.push(`the block at line ${line} has no END line; the file may be truncated`);
   for (const [at, whole] of text
     .replaceAll('\uFEFF', '')
     .split(/\r\n?|\n/)
@@ -162,12 +163,12 @@ export function readPem(text: string): Pem {
       } else if (boundary !== undefined || /-----(BEGIN|END) /.test(line)) {
         // Do not report the END line of a block whose BEGIN line was already reported.
         if (open !== undefined || line.includes('-----BEGIN ') || problems.length === 0)
-          problems.push(`line ${at + 1}: '-----BEGIN ...-----' and '-----END ...-----' must be there in pairs, each alone in its line`);
+          problems.push(`line ${at + 1}: '-----BEGIN ...-----' and '-----END ...-----' must come in pairs, each on its own line`);
         open = undefined;
       } else if (open !== undefined && /^[A-Za-z-]+: /.test(line)) {
         open.headers.push(line);
       } else if (open?.isValid === true && !/^[A-Za-z0-9+/]*={0,2}$/.test(data)) {
-        problems.push(`line ${at + 1}: this is not base64`);
+        problems.push(`line ${at + 1}: invalid base64`);
         open.isValid = false;
       } else if (open !== undefined) open.data += data;
     }
@@ -186,11 +187,11 @@ export function readCertificates(text: string): { readonly certificates: readonl
     try {
       certificates.push({ certificate: new X509Certificate(block.text), text: block.text });
     } catch (error) {
-      unreadable.push(`the certificate that begins in line ${block.line} cannot be read: ${messageOf(error)}`);
+      unreadable.push(`the certificate at line ${block.line} cannot be read: ${messageOf(error)}`);
     }
   }
   const others = blocks.map(({ label }) => label).join(', ');
-  const none = found.length > 0 || problems.length > 0 ? [] : [`there is no certificate in it (PEM)${others === '' ? '' : `, but: ${others}`}`];
+  const none = found.length > 0 || problems.length > 0 ? [] : [`no PEM certificate found${others === '' ? '' : `, only ${others}`}`];
   return { certificates, problems: [...problems, ...unreadable, ...none] };
 }
 

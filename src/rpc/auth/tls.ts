@@ -24,12 +24,12 @@ export class TlsIdentity {
   readonly problems: readonly string[];
 
   /**
-   * Throws INVALID_ARGUMENT if OpenSSL rejects the certificate and key, or if no root can be read. `mayBelieveNobody` lets
+   * Throws INVALID_ARGUMENT if OpenSSL rejects the certificate and key, or if no root can be read. `allowsNoRoots` lets
    * a node start with unusable roots and trust no peer, as it did in earlier releases.
    */
-  constructor(material: TlsMaterial, { mayBelieveNobody = false }: { readonly mayBelieveNobody?: boolean } = {}) {
+  constructor(material: TlsMaterial, { allowsNoRoots = false }: { readonly allowsNoRoots?: boolean } = {}) {
     const usable = usableMaterial(material);
-    const isAccepted = usable.hasRoot || (mayBelieveNobody && material.ca.includes('-----BEGIN CERTIFICATE-----'));
+    const isAccepted = usable.hasRoot || (allowsNoRoots && material.ca.includes('-----BEGIN CERTIFICATE-----'));
     if (!isAccepted) throw invalidMaterial(usable.problems.join('; '));
     this.problems = usable.problems;
     this.#material = usable.material;

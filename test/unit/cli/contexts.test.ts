@@ -138,7 +138,7 @@ describe('contexts', () => {
     it('are refused, and not written, with files that are not there or do not belong together', () => {
       const wrong: readonly [Context, string][] = [
         [{ ca: at('no.crt') }, 'cannot be read'],
-        [{ ca: at('ca.crt'), cert: at('carol.crt'), key: at('ca.key') }, 'must be PEM and belong together'],
+        [{ ca: at('ca.crt'), cert: at('carol.crt'), key: at('ca.key') }, 'invalid TLS credentials'],
         [{ ca: at('ca.crt'), cert: at('carol.crt') }, 'one of them is missing'],
         [{ cert: at('carol.crt'), key: at('carol.key') }, 'need --ca'],
         [{ ca: at('ca.crt'), tokenFile: at('no') }, 'cannot be read'],

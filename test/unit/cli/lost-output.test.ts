@@ -28,7 +28,7 @@ describe('a command whose output cannot be written', function () {
     for (const args of [['config', 'schema'], ['version'], ['start', '--help']]) {
       const { status, stderr } = run(args, 'stdout');
       expect([status, stderr.split('\n').length], args.join(' ')).to.deep.equal([1, 2]);
-      expect(stderr).to.match(/^error: what this command printed could not be written, and is lost: ENOSPC/);
+      expect(stderr).to.match(/^error: cannot write the output: ENOSPC/);
     }
   });
 

@@ -43,7 +43,7 @@ describe('client/options', () => {
     { options: { endpoints: ENDPOINTS, token: 'a b', tls: { ca: '' } }, rule: /^token must be 1 to 256 of (?!.*a b)/ },
     { options: { endpoints: ENDPOINTS, tls: { cert: 'x', key: 'y' } }, rule: /tls.ca must be PEM text/ },
     { options: { endpoints: ENDPOINTS, tls: { ca: 'x', certificate: 'y' } }, rule: /tls has an unknown key 'certificate'/ },
-    { options: { endpoints: ENDPOINTS, tls: { ca: 'x' } }, rule: /the roots hold no certificate/ },
+    { options: { endpoints: ENDPOINTS, tls: { ca: 'x' } }, rule: /the CA file contains no certificate/ },
     { options: { endpoints: ENDPOINTS, timeout: 5 }, rule: /unknown key 'timeout'/ },
     { options: { endpoints: ENDPOINTS, timeoutMs: 0 }, rule: /timeoutMs .*\[1, 600000\], got 0/ },
     { options: { endpoints: ENDPOINTS, timeoutMs: '5s' }, rule: /timeoutMs .* got '5s'/ },

@@ -69,7 +69,7 @@ describe('config document', () => {
     [
       'a port that others reach',
       STORE.replace('listen: 127.0.0.1:1', 'listen: 10.0.0.1:1'),
-      ['s.yaml:7: listen: others can reach 10.0.0.1:1 and nothing protects it: it needs tls, or insecure: true, or an address on loopback'],
+      ['s.yaml:7: listen: others can reach 10.0.0.1:1 without authentication: set tls, use a loopback address, or set insecure: true'],
     ],
     ['what is not YAML', 'role: store\nname: [\n', ['s.yaml:3: is not YAML: ']],
     [
@@ -78,7 +78,7 @@ describe('config document', () => {
       [
         "s.yaml:7: is not YAML: YAML reads brackets as a list; put the address in quotes: '[::1]:1'",
         "s.yaml:8: is not YAML: Unresolved alias; put a value that begins with a star in quotes: '*:2'",
-        's.yaml:8: peerListen: others can reach *:2 and nothing protects it',
+        's.yaml:8: peerListen: others can reach *:2 without authentication',
         's.yaml:14: lease: a duration is a number with a unit',
       ],
     ],

@@ -139,7 +139,7 @@ describe('a cluster with TLS', function () {
   it('goes on with a client whose certificates are exchanged while it calls', async () => {
     await using client = connect(await leaf('client', 'alice'));
     const before = await client.next(43n);
-    expect(() => client.replaceTls({ ca: roots.callers.cert, cert: 'x', key: 'y' })).to.throw('must be PEM and belong together');
+    expect(() => client.replaceTls({ ca: roots.callers.cert, cert: 'x', key: 'y' })).to.throw('invalid TLS credentials');
     expect(() => client.replaceTls({ ca: 7 as unknown as string })).to.throw('tls.ca must be PEM text');
     client.replaceTls({ ca: roots.callers.cert, ...(await leaf('monitor', 'mallory')) });
     // Of a role that may not: what is under way goes on where it began, and another connection has the new certificate.

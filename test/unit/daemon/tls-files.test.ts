@@ -74,10 +74,10 @@ describe('the certificate files of a node', () => {
     const { ca } = identity.material;
     const next = await made(100);
     for (const [text, why] of [
-      [`"${next.ca.cert}"`, 'each alone in its line'],
-      [next.ca.cert.slice(0, 300), 'is the file whole?'],
-      [next.own.cert, 'no root is in it'],
-      ['', 'the roots hold no certificate'],
+      [`"${next.ca.cert}"`, 'each on its own line'],
+      [next.ca.cert.slice(0, 300), 'the file may be truncated'],
+      [next.own.cert, 'no root certificate found'],
+      ['', 'the CA file contains no certificate'],
     ] as const) {
       said = [];
       writeFileSync(files.ca, text);
@@ -106,7 +106,7 @@ describe('the certificate files of a node', () => {
     expect(() => requireTls(tls)).not.to.throw();
     writeFileSync(files.ca, `${next.ca.cert}"${next.ca.cert}"`);
     expect(() => requireTls(tls), 'one root is still usable').not.to.throw();
-    expect(() => requireTls({ ...tls, ca: files.cert, peer: files })).to.throw(SeqError, 'no root is in it');
+    expect(() => requireTls({ ...tls, ca: files.cert, peer: files })).to.throw(SeqError, 'no root certificate found');
     expect(() => requireTls(undefined)).not.to.throw();
   });
 
@@ -118,7 +118,7 @@ describe('the certificate files of a node', () => {
 
   it('must be there and good to begin with', () => {
     writeFileSync(files.key, 'no key');
-    expect(() => watchTlsFiles(files, { clock, log })).to.throw('must be PEM and belong together');
+    expect(() => watchTlsFiles(files, { clock, log })).to.throw('invalid TLS credentials');
     expect(() => watchTlsFiles({ ...files, ca: join(folder, 'none') }, { clock, log })).to.throw('none');
   });
 });

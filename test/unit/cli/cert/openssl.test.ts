@@ -118,7 +118,7 @@ describe('certificate interoperability with OpenSSL', () => {
     writeFileSync(join(folder, 'wide.crt'), `\uFEFF${read('ca.crt')}`, 'utf16le');
     expect(read('wide.crt')).to.equal(read('ca.crt'));
     openssl('pkcs12', '-export', '-in', 'ca.crt', '-inkey', 'ca.key', '-passout', 'pass:', '-out', 'ca.pfx');
-    expect(() => read('ca.pfx')).to.throw("ca.pfx' is neither PEM nor a certificate or key in DER; of a .pfx 'openssl pkcs12");
+    expect(() => read('ca.pfx')).to.throw("ca.pfx' is neither PEM nor a certificate or key in DER; convert a .pfx file with 'openssl pkcs12");
   });
 
   it('are not made with a key that has a passphrase, which the message says', async () => {

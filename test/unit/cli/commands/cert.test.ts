@@ -84,6 +84,6 @@ describe('seqctl cert', () => {
   });
 
   it('refuses a file without a certificate', () => {
-    expect(() => inspectCerts({ files: [at('a1.key')], warnDays: 1, output: 'table' }, output)).to.throw('there is no certificate in it');
+    expect(() => inspectCerts({ files: [at('a1.key')], warnDays: 1, output: 'table' }, output)).to.throw('no PEM certificate found');
   });
 });

@@ -35,13 +35,13 @@ describe('the TLS checks of doctor', () => {
     ['one that has ended', made(lasting(-0.5)), 'fail', 'tls.cert: a1 is valid from '],
     ['a root that ends soon', { ca: root.cert + older.cert }, 'warn', 'tls.ca: CN=older expires on '],
     ['the key of another one', { key: ca.key }, 'fail', 'tls.key is not the key of tls.cert: it belongs to another certificate'],
-    ['a key that is none', { key: 'x' }, 'fail', 'tls.key: there is no private key in it'],
+    ['a key that is none', { key: 'x' }, 'fail', 'tls.key: no PEM private key found'],
     ['a root that did not sign it', { ca: strangers.cert }, 'fail', 'it does not chain to any root in tls.ca'],
     ['the certificate of another node', made({}, 'a2'), 'fail', 'tls.cert was issued to alloc a2, but this node is alloc a1: stores refuse it'],
     ['one that names nobody', leaf({ role: 'root' as 'admin', name: 'a1' }, { by: root }), 'fail', 'has no URI seqsvr://ROLE/NAME'],
     ['one for other hosts', made({ hosts: ['10.0.0.1', 'a1.example'] }), 'fail', 'tls.cert does not name 127.0.0.1'],
     ['a key that everybody reads', { keyMode: 0o100644 }, 'fail', 'every user on this machine can read or modify tls.key'],
-    ['a file without a certificate', { ca: 'x' }, 'fail', 'tls.ca: there is no certificate in it'],
+    ['a file without a certificate', { ca: 'x' }, 'fail', 'tls.ca: no PEM certificate found'],
   ];
   for (const [what, change, verdict, words] of rows) {
     it(`is ${verdict} for ${what}, with what to do`, async () => {

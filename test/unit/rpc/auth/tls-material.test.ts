@@ -42,15 +42,15 @@ describe('a PEM text', () => {
       'quoted by a mail program',
       one + indented(two, '> '),
       1,
-      `line ${second}: '-----BEGIN ...-----' and '-----END ...-----' must be there in pairs, each alone in its line`,
+      `line ${second}: '-----BEGIN ...-----' and '-----END ...-----' must come in pairs, each on its own line`,
     ],
     ['in quotes', `"${one}"`, 0, 'line 1: '],
-    ['cut off', one + two.slice(0, 200), 1, `the block that begins in line ${second} has no end: is the file whole?`],
+    ['cut off', one + two.slice(0, 200), 1, `the block at line ${second} has no END line; the file may be truncated`],
     ['cut off before another one', one.slice(0, 200) + two, 0, 'line 4: '],
-    ['with a letter that is none', one + two.replace('MII', 'M*I'), 1, `line ${second + 1}: this is not base64`],
-    ['with a letter too few', one + two.replace('MII', 'MI'), 1, `the certificate that begins in line ${second} cannot be read: `],
-    ['empty', '', 0, 'there is no certificate in it (PEM)'],
-    ['of a key', own.key, 0, 'there is no certificate in it (PEM), but: PRIVATE KEY'],
+    ['with a letter that is none', one + two.replace('MII', 'M*I'), 1, `line ${second + 1}: invalid base64`],
+    ['with a letter too few', one + two.replace('MII', 'MI'), 1, `the certificate at line ${second} cannot be read: `],
+    ['empty', '', 0, 'no PEM certificate found'],
+    ['of a key', own.key, 0, 'no PEM certificate found, only PRIVATE KEY'],
   ];
   for (const [how, pem, count, problem] of wrong) {
     it(`says what is wrong ${how}, and reads the rest`, () => {
@@ -64,9 +64,9 @@ describe('a PEM text', () => {
   it('says nothing of what stands in a key', () => {
     const broken = own.key.replace('MI', 'M*I');
     const secret = own.key.split('\n')[1] ?? '';
-    expect(readPem(broken).problems.join()).to.equal('line 2: this is not base64');
+    expect(readPem(broken).problems.join()).to.equal('line 2: invalid base64');
     expect(() => new TlsIdentity({ ca: one, cert: own.cert, key: broken }))
-      .to.throw('the key: line 2: this is not base64')
+      .to.throw('key file: line 2: invalid base64')
       .with.property('message')
       .that.does.not.include(secret.slice(8, 24));
   });

@@ -196,7 +196,7 @@ describe('a gRPC port with TLS', () => {
     const { address } = await serve();
     const newRoot = await makeCa({ name: 'new root', validity: today, random });
     const half = newRoot.cert + ca.cert.replaceAll(/^(?=.)/gm, '> ');
-    expect(() => identity.replace({ ca: half, ...alloc })).to.throw('must be there in pairs');
+    expect(() => identity.replace({ ca: half, ...alloc })).to.throw('must come in pairs');
     await route(dial(address, client));
   });
 
@@ -326,8 +326,8 @@ describe('a gRPC port with TLS', () => {
 
   it('keeps what it has when the new certificate is none', async () => {
     const { address } = await serve();
-    expect(() => identity.replace({ ca: ca.cert, cert: alloc.cert, key: client.key })).to.throw('must be PEM and belong together');
-    expect(() => identity.replace({ ca: 'x', ...alloc })).to.throw('the roots hold no certificate');
+    expect(() => identity.replace({ ca: ca.cert, cert: alloc.cert, key: client.key })).to.throw('invalid TLS credentials');
+    expect(() => identity.replace({ ca: 'x', ...alloc })).to.throw('the CA file contains no certificate');
     await route(dial(address, client));
   });
 
