@@ -2,6 +2,8 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { ERRORS } from '../dist/src/base/errors.js';
+import { COMMANDS } from '../dist/src/cli/command-tree.js';
+import { runProgram } from '../dist/src/cli/program.js';
 import { CONFIG_SCHEMAS } from '../dist/src/config/schema.js';
 import { JSON_SHAPES } from '../dist/test/cli/json-shapes.js';
 import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../dist/src/daemon/log-lines.js';
@@ -13,6 +15,7 @@ import { OPENAPI } from '../dist/src/gateway/openapi.js';
 const PAGES = [
   { page: 'docs/errors.md', source: 'src/base/errors.ts', text: errorsPage },
   { page: 'docs/cli.md', source: 'test/cli/json-shapes.ts', text: cliPage },
+  { page: 'docs/commands.md', source: 'src/cli/commands', text: commandsPage },
   { page: 'docs/events.md', source: 'src/daemon/log-lines.ts', text: eventsPage },
   { page: 'docs/config.md', source: 'src/config/schema.ts', text: configPage },
   { page: 'docs/openapi.json', source: 'src/gateway/endpoints.ts', text: () => `${JSON.stringify(OPENAPI, null, 2)}\n` },
@@ -21,7 +24,7 @@ const PAGES = [
 const isCheck = process.argv.includes('--check');
 for (const { page, source, text } of PAGES) {
   const path = fileURLToPath(new URL(`../${page}`, import.meta.url));
-  const wanted = text();
+  const wanted = await text();
   if (existsSync(path) && readFileSync(path, 'utf8') === wanted) continue;
   if (!isCheck) writeFileSync(path, wanted);
   else {
@@ -51,12 +54,54 @@ ${Object.entries(ERRORS)
 `;
 }
 
+async function commandsPage() {
+  // The help depends on the width of the terminal, and shows variables as defaults.
+  process.stdout.columns = 120;
+  for (const name of Object.keys(process.env)) if (name.startsWith('SEQSVR_')) delete process.env[name];
+  const shared = (await helpOf(['cluster', 'info'])).filter((part) => /^(Connection|General):/.test(part));
+  const sections = [];
+  for (const [noun, subcommands] of Object.entries(COMMANDS)) {
+    for (const path of [[noun], ...subcommands.map((subcommand) => [noun, subcommand])]) {
+      const parts = (await helpOf(path)).filter((part) => !/^(General|See also):/.test(part));
+      const text = parts.map((part) => (shared.includes(part) ? 'Connection: see "Shared flags"' : part)).join('\n\n');
+      sections.push(`${'#'.repeat(path.length + 1)} ${path.join(' ')}\n\n\`\`\`text\n${text}\n\`\`\``);
+    }
+  }
+  return `# Commands
+
+Generated from each command's \`--help\` by \`npm run docs\`. \`seqctl\` and \`seqsvr\` are the same program.
+[The command line for programs](cli.md) describes exit codes, contexts and the JSON output.
+
+${Object.keys(COMMANDS)
+  .map((noun) => `[${noun}](#${noun})`)
+  .join(',\n')}
+
+## Shared flags
+
+Every command takes the general flags. The connection flags apply where a command refers to them.
+
+\`\`\`text
+${shared.join('\n\n')}
+\`\`\`
+
+${sections.join('\n\n')}
+`;
+}
+
+/** Returns the paragraphs of a command's help. */
+async function helpOf(path) {
+  let help = '';
+  const output = { out: (text) => (help += text), talk: console.error };
+  if ((await runProgram([...path, '--help'], { name: 'seqctl', output })) !== 0) throw new Error(`${path.join(' ')} --help failed`);
+  return help.trimEnd().split('\n\n');
+}
+
 function cliPage() {
   const kinds = Object.entries(JSON_SHAPES).map(([kind, shape]) => `## ${kind}\n\n\`\`\`text\n${shapeText(shape)}\n\`\`\``);
   return `# The command line for programs
 
 Generated from \`test/cli/json-shapes.ts\` by \`npm run docs\`. A test runs the commands against a live cluster and checks
-their output against this page. For interactive use, every command has \`--help\`, which starts with examples.
+their output against this page. [Commands](commands.md) lists every command and flag.
 
 - **Data goes to stdout, messages to stderr.** \`-o table\` (the default) and \`-o wide\` are for people and may change.
   \`-o json\` and \`-o yaml\` print one object with \`apiVersion: seqsvr/v1\`, a \`kind\` and the fields below. Within an

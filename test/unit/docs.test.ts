@@ -13,7 +13,7 @@ const MORE = /^,\s+"([^"]+)"/;
 const FOLDERS = ['.', 'docs', ...foldersIn('docs'), 'deploy', ...foldersIn('examples')];
 const PAGES = FOLDERS.flatMap((folder) => pagesIn(folder));
 /** The references that scripts/docs.mjs generates are as long as their tables. */
-const GENERATED = new Set(['cli', 'config', 'errors', 'events'].map((name) => join('docs', `${name}.md`)));
+const GENERATED = new Set(['cli', 'commands', 'config', 'errors', 'events'].map((name) => join('docs', `${name}.md`)));
 const WRITTEN = PAGES.filter((page) => !GENERATED.has(page));
 
 /** The anchors of OPERATIONS.md in release 0.1.0. Deployed alerts, unit files and bookmarks point to them. */
