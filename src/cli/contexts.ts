@@ -20,8 +20,10 @@ interface Contexts {
   readonly contexts: Readonly<Record<string, Context>>;
 }
 
-/** Contexts are small, so a larger file must be something else, and parsing it could exhaust memory. */
-const FILE_BYTES_MAX = 65_536;
+/** Contexts are small, so a larger file must be something else. */
+const FILE_BYTES_MAX = 1_048_576;
+/** The limit for text without a `contexts` key. The parser needs up to 2 KB of memory for each wrong character. */
+const OTHER_BYTES_MAX = 16_384;
 
 /** Returns `$XDG_CONFIG_HOME/seqsvr/config.yaml`, or '' for a user without a home, such as a service account. */
 export function contextFile(environment: NodeJS.ProcessEnv = process.env): string {
@@ -71,6 +73,8 @@ function isInaccessible(path: string): boolean {
 export function parseContexts(text: string, path: string): Contexts {
   if (text.length > FILE_BYTES_MAX)
     throw new SeqError('INVALID_ARGUMENT', `${path}: contexts take at most ${FILE_BYTES_MAX} bytes, got ${text.length}`);
+  if (text.length > OTHER_BYTES_MAX && !/\bcontexts["']? *:/.test(text))
+    throw new SeqError('INVALID_ARGUMENT', `${path} has ${text.length} characters and no key 'contexts': is it the right file?`);
   let document: unknown;
   try {
     document = loadYaml().parse(text, { maxAliasCount: 0 }) ?? {};

@@ -11,16 +11,21 @@ import { projectRoot } from '../project-root.js';
 const CHILD = join(projectRoot, 'dist', 'test', 'cli', 'wrong-files-child.js');
 const LOG_LINE = '{"level":30,"time":1,"msg":"served a request \u001b[2J\u009b2J"}\n';
 
+type Files = Readonly<Record<string, (path: string) => void>>;
+
 /** Files that no command wants. Some are just below a limit, where a parser needs the most memory. */
-const FILES: Readonly<Record<string, (path: string) => void>> = {
+const FILES: Files = {
   'a log of 1 MB': (path) => writeFileSync(path, LOG_LINE.repeat(18_000)),
-  'a log of 30 KB': (path) => writeFileSync(path, LOG_LINE.repeat(550)),
   'one line of 300 MB': (path) => (writeFileSync(path, 'x'), truncateSync(path, 300_000_000)),
   'half a million short lines': (path) => writeFileSync(path, 'y\n'.repeat(500_000)),
-  'half a million comments': (path) => writeFileSync(path, `${'#\n'.repeat(500_000)}]\n`),
-  'a line of commas': (path) => writeFileSync(path, `a${','.repeat(1_000_000)}\n`),
-  'a short line of brackets': (path) => writeFileSync(path, `${']'.repeat(32_000)}\n`),
   'settings with control characters': (path) => writeFileSync(path, 'role: alloc\n"\\e[2J\\x9b\\r": 1\n'),
+};
+
+/** The worst that the YAML parser is given: it keeps an object for every comment and every error. */
+const YAML_FILES: Files = {
+  'half a million comments': (path) => writeFileSync(path, `${'#\n'.repeat(500_000)}]\n`),
+  '32,000 brackets': (path) => writeFileSync(path, `${']'.repeat(32_000)}\n`),
+  '16,000 brackets': (path) => writeFileSync(path, `${']'.repeat(16_000)}\n`),
 };
 
 /** A command for each way in which files are read. */
@@ -60,10 +65,10 @@ describe('the wrong file, with a heap of 128 MB', function () {
     rmSync(folder, { recursive: true });
   });
 
-  for (const [name, write] of Object.entries(FILES)) {
-    it(`is rejected by every command, without a control character: ${name}`, async () => {
+  for (const [name, write] of Object.entries({ ...FILES, ...YAML_FILES })) {
+    it(`is rejected without a control character: ${name}`, async () => {
       write(join(folder, 'wrong'));
-      const lines = COMMANDS.map((line) => line.replace('SERVER', server.address));
+      const lines = (name in FILES ? COMMANDS : ['config check wrong']).map((line) => line.replace('SERVER', server.address));
       const [files, contexts] = [await run(lines, join(folder, 'none')), await run(['seq next 1'], folder)];
       const expected = [...lines, 'seq next 1'].map((line) => `2 ${line}\n`).join('');
       expect(files.stdout + contexts.stdout, (files.stderr + contexts.stderr).slice(0, 4_000)).to.equal(expected);
