@@ -114,7 +114,7 @@ export interface Column<Row> {
 export function renderTable<Row>(all: readonly Column<Row>[], rows: readonly Row[], format: Format = 'table'): string {
   const columns = all.filter(({ isWide }) => isWide !== true || format === 'wide');
   const lines = [columns.map(({ title }) => title), ...rows.map((row) => columns.map((column) => sanitize(column.cell(row))))];
-  const widths = columns.map((_, index) => Math.max(...lines.map((line) => line[index]?.length ?? 0)));
+  const widths = columns.map((_, index) => lines.reduce((width, line) => Math.max(width, line[index]?.length ?? 0), 0));
   return lines.map((line) => `${renderLine(line, widths)}\n`).join('');
 }
 

@@ -103,7 +103,7 @@ export function parseSectionRange(text: string): { readonly firstSection: number
   return { firstSection: first, sectionCount: last - first + 1 };
 }
 
-/** Counts the sections of `moves` that have reached their target and those that are still moving there. */
+/** Counts the sections of `moves` that have reached their target and those that are still moving there. `sections` is in section order. */
 export function progressOf(
   moves: readonly MoveRow[],
   sections: readonly Pick<SectionView, 'firstSection' | 'sectionCount' | 'allocId' | 'nextAllocId'>[],
@@ -111,9 +111,14 @@ export function progressOf(
   let total = 0;
   let done = 0;
   let inFlight = 0;
-  for (const move of moves) {
+  let at = 0;
+  for (const move of moves.toSorted((one, other) => one.firstSection - other.firstSection)) {
     total += move.sectionCount;
-    for (const { firstSection, sectionCount, allocId, nextAllocId } of sections) {
+    // The previous range may reach into this move.
+    for (at = Math.max(0, at - 1); at < sections.length; at += 1) {
+      const range = sections[at];
+      if (range === undefined || range.firstSection > move.lastSection) break;
+      const { firstSection, sectionCount, allocId, nextAllocId } = range;
       const shared = Math.min(move.lastSection + 1, firstSection + sectionCount) - Math.max(move.firstSection, firstSection);
       if (shared <= 0) continue;
       // A section at its target is done, even if another move is already planned.

@@ -118,9 +118,16 @@ export function fetchArbiter(finder: StoreFinder): Promise<GetArbiterResponse> {
   return finder.callLeader((channel, options) => channel.call(Placement.getArbiter, {}, options));
 }
 
-/** Lists the sections of one AllocSvr, or by default all sections. */
-export function fetchSections(finder: StoreFinder, allocId = ''): Promise<ListSectionsResponse> {
-  return finder.callLeader((channel, options) => channel.call(Placement.listSections, { allocId }, options));
+/** Lists the sections of one AllocSvr, or by default all sections. A long list is read in pages, and has the last one's version. */
+export async function fetchSections(finder: StoreFinder, allocId = ''): Promise<ListSectionsResponse> {
+  const pages: ListSectionsResponse['sections'][] = [];
+  for (let firstSection = 0; ; ) {
+    const request = { allocId, firstSection };
+    const { nextSection = 0, ...page } = await finder.callLeader((channel, options) => channel.call(Placement.listSections, request, options));
+    pages.push(page.sections);
+    if (nextSection <= firstSection) return { ...page, sections: pages.flat() };
+    firstSection = nextSection;
+  }
 }
 
 /** Throws INVALID_ARGUMENT, naming the stores that do not support `level`. An old leader could not explain that itself. */

@@ -35,6 +35,15 @@ export function residentUidCountOf(sections: Sections): number {
 
 /** Returns up to `countMax` sections that use the most memory. */
 export function largestSections(sections: Sections, countMax: number): SectionAllocator[] {
-  const used = [...sections].filter(({ residentUidCount }) => residentUidCount > 0);
-  return used.sort((one, other) => other.residentUidCount - one.residentUidCount || one.section - other.section).slice(0, countMax);
+  const largest: SectionAllocator[] = [];
+  const isBefore = (one: SectionAllocator, other: SectionAllocator): boolean =>
+    (one.residentUidCount - other.residentUidCount || other.section - one.section) > 0;
+  for (const section of sections) {
+    // Most sections fail the first comparison, so this is much faster than sorting them all.
+    const last = largest[countMax - 1];
+    if (section.residentUidCount === 0 || (last !== undefined && !isBefore(section, last))) continue;
+    largest.splice(largest.findLastIndex((other) => isBefore(other, section)) + 1, 0, section);
+    largest.length = Math.min(largest.length, countMax);
+  }
+  return largest;
 }

@@ -6,7 +6,6 @@ import { parseAllocId, toSectionId } from '../../model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots, KEY_BUMP_MAX, servedKeySlotsOf } from '../../model/keys.js';
 import { checkElection, checkLeaseTerms } from '../../model/lease.js';
 import { checkWriteTimeout } from '../../model/stable.js';
-import { collectRanges } from '../../model/window.js';
 import {
   leaseTermsToWire,
   numberFromWire,
@@ -47,6 +46,9 @@ export interface PlacementParts {
   /** This node's longest election timeout. A lease must outlast two of them. */
   readonly electionMaxMs: number;
 }
+
+/** The ranges in one page of ListSections. Encoding them takes about 20 ms. */
+export const RANGES_PER_PAGE = 4_096;
 
 /**
  * The operator API for sections, AllocSvrs and sets, served only by the leader. Reads wait for a quorum to confirm
@@ -148,20 +150,22 @@ class PlacementHandlers {
     return { changes: changesOf(this.#parts.routes, request, this.#cluster.version.generation) };
   }
 
-  async sections({ allocId }: wire.ListSectionsRequest): Promise<wire.ListSectionsResponse> {
+  async sections({ allocId, firstSection }: wire.ListSectionsRequest): Promise<wire.ListSectionsResponse> {
     await this.#parts.node.confirmLeadership();
     const { state } = this.#parts.node;
     const { version, geometry, keySlots } = this.#cluster;
     if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
     // Key sections are listed apart, because the seqctl of release 0.1.0 would show them as uids.
     const firstKeySection = sectionCountOf(geometry);
+    const limit = firstSection === undefined ? Number.POSITIVE_INFINITY : RANGES_PER_PAGE;
+    const { views: sections, end } = viewsOf(state.sections, { from: firstSection ?? 0, to: firstKeySection, allocId, limit });
+    if (end < firstKeySection) return { version: versionToWire(version), geometry, sections, nextSection: end };
     const keys = keySlots && {
-      sections: viewsOf(state.sections.slice(firstKeySection), { firstSection: firstKeySection, allocId }),
+      sections: viewsOf(state.sections, { from: firstKeySection, to: state.sections.length, allocId }).views,
       slotCount: keySlots.slotCount,
       slotsPerSection: keySlots.slotsPerSection,
       isRetired: keySlots.isRetired === true,
     };
-    const sections = viewsOf(state.sections.slice(0, firstKeySection), { firstSection: 0, allocId });
     return { version: versionToWire(version), geometry, sections, ...optional('keys', keys) };
   }
 
@@ -328,19 +332,27 @@ class PlacementHandlers {
   }
 }
 
-/** Merges sections, numbered from `firstSection`, into ranges. Unless `allocId` is '', it selects one owner's. */
+/**
+ * Merges the sections in [from, to) into at most `limit` ranges, and returns where it stopped. Unless `allocId` is '',
+ * it selects one owner's.
+ */
 function viewsOf(
   sections: readonly Section[],
-  { firstSection, allocId }: { readonly firstSection: number; readonly allocId: string },
-): wire.SectionView[] {
-  const ranges = collectRanges({
-    count: sections.length,
-    isAlike: (one, other) => isAlike(sections[one], sections[other]),
-    make: (first, count) => ({ first, count, section: sections[first] }),
-  });
-  return ranges.flatMap(({ first, count, section }) =>
-    section === undefined || (allocId !== '' && section.owner?.allocId !== allocId) ? [] : [viewOf(section, firstSection + first, count)],
-  );
+  {
+    from,
+    to,
+    allocId,
+    limit = Number.POSITIVE_INFINITY,
+  }: { readonly from: number; readonly to: number; readonly allocId: string; readonly limit?: number },
+): { readonly views: wire.SectionView[]; readonly end: number } {
+  const views: wire.SectionView[] = [];
+  let end = from;
+  while (end < to && views.length < limit) {
+    const [first, section] = [end, sections[end]];
+    while (end < to && isAlike(section, sections[end])) end += 1;
+    if (section !== undefined && (allocId === '' || section.owner?.allocId === allocId)) views.push(viewOf(section, first, end - first));
+  }
+  return { views, end };
 }
 
 function isAlike(one: Section | undefined, other: Section | undefined): boolean {

@@ -158,6 +158,8 @@ export interface RouteChange {
 export interface ListSectionsRequest {
   /** Lists only the sections of this AllocSvr. Empty: all sections. */
   allocId: string;
+  /** Asks for one page of uid sections, which begins here. Absent: all sections in one response. */
+  firstSection?: number | undefined;
 }
 
 export interface ListSectionsResponse {
@@ -172,7 +174,11 @@ export interface ListSectionsResponse {
     | Geometry
     | undefined;
   /** The key sections. Absent: the set has no key slots. */
-  keys?: KeySections | undefined;
+  keys?:
+    | KeySections
+    | undefined;
+  /** Where the next page begins. Absent: this is the last page, and only it lists the key sections. */
+  nextSection?: number | undefined;
 }
 
 export interface SectionView {
@@ -1284,13 +1290,16 @@ export const RouteChange: MessageFns<RouteChange> = {
 };
 
 function createBaseListSectionsRequest(): ListSectionsRequest {
-  return { allocId: "" };
+  return { allocId: "", firstSection: undefined };
 }
 
 export const ListSectionsRequest: MessageFns<ListSectionsRequest> = {
   encode(message: ListSectionsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.allocId !== "") {
       writer.uint32(10).string(message.allocId);
+    }
+    if (message.firstSection !== undefined) {
+      writer.uint32(16).uint32(message.firstSection);
     }
     return writer;
   },
@@ -1316,6 +1325,14 @@ export const ListSectionsRequest: MessageFns<ListSectionsRequest> = {
             message.allocId = reader.string();
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.firstSection = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1330,7 +1347,7 @@ export const ListSectionsRequest: MessageFns<ListSectionsRequest> = {
 };
 
 function createBaseListSectionsResponse(): ListSectionsResponse {
-  return { sections: [], version: undefined, geometry: undefined, keys: undefined };
+  return { sections: [], version: undefined, geometry: undefined, keys: undefined, nextSection: undefined };
 }
 
 export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
@@ -1346,6 +1363,9 @@ export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
     }
     if (message.keys !== undefined) {
       KeySections.encode(message.keys, writer.uint32(34).fork()).join();
+    }
+    if (message.nextSection !== undefined) {
+      writer.uint32(40).uint32(message.nextSection);
     }
     return writer;
   },
@@ -1393,6 +1413,14 @@ export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
             }
 
             message.keys = KeySections.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.nextSection = reader.uint32();
             continue;
           }
         }
