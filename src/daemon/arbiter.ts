@@ -12,6 +12,12 @@ import type { Alloc, StoreState } from '../store/state/state.js';
 
 /** Maximum ranges in one decision. At about 100 bytes each, the entry stays far below a peer's frame limit. */
 const RANGES_PER_DECISION_MAX = 10_000;
+/**
+ * Maximum sections in one decision, where equal neighbours count as one. Every store applies an entry in one turn, at
+ * about 10 µs for each, and must not miss an election timeout meanwhile.
+ */
+export const WINDOWS_PER_DECISION_MAX = 16_384;
+
 /** The part of the cluster view that changes only with the routing version. */
 interface CachedView {
   readonly version: Version;
@@ -92,10 +98,27 @@ async function propose(
   { arbiterTerm, basedOn, moves, cause, reason }: Decision,
 ): Promise<string | undefined> {
   // Moves that do not fit into one entry are planned again on the next version.
-  const runs = moves
-    .slice(0, RANGES_PER_DECISION_MAX)
-    .map(({ firstSection, sectionCount, to }) => ({ firstSection, sectionCount, allocId: to.id, incarnation: to.incarnation }));
+  const runs = movesThatFit(node.state, moves).map(({ firstSection, sectionCount, to }) => ({
+    firstSection,
+    sectionCount,
+    allocId: to.id,
+    incarnation: to.incarnation,
+  }));
   return refusalOf(await node.propose({ type, arbiterTerm, basedOn, runs, reason, atMs: clock.wallMs() }, cause));
+}
+
+/** Returns the first moves, of which the last may be cut short. */
+function movesThatFit(state: StoreState, moves: readonly Move[]): readonly Move[] {
+  const fitting: Move[] = [];
+  let room = WINDOWS_PER_DECISION_MAX;
+  for (const move of moves.slice(0, RANGES_PER_DECISION_MAX)) {
+    const ranges = state.uniformRanges(move);
+    const end = ranges[room]?.firstSection;
+    if (end !== undefined) return room === 0 ? fitting : [...fitting, { ...move, sectionCount: end - move.firstSection }];
+    fitting.push(move);
+    room -= ranges.length;
+  }
+  return fitting;
 }
 
 function refusalOf({ result }: { readonly result: Result }): string | undefined {

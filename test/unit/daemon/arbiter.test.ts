@@ -1,15 +1,32 @@
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
-import { arbiterPortOf } from '../../../src/daemon/arbiter.js';
+import { arbiterPortOf, WINDOWS_PER_DECISION_MAX } from '../../../src/daemon/arbiter.js';
 import { toSectionId } from '../../../src/model/ids.js';
 import type { StoreNode } from '../../../src/store/node.js';
 import type { Command } from '../../../src/store/state/command.js';
+import { ScaledSet } from '../../scale/set.js';
 import { INIT, raiseOf, run, TestReplica } from '../store/fixture.js';
 
 const [A, B] = [run('a1'), run('a2')];
 
 describe('arbiter port', () => {
+  it('cuts a decision short at a limit on its different windows, not on its sections', async () => {
+    const set = new ScaledSet(1);
+    set.dealOut();
+    const { sections } = set.state;
+    const proposed: Command[] = [];
+    const propose = async (command: Command) => ({ result: { type: 'done', count: proposed.push(command) } });
+    const port = arbiterPortOf({ state: set.state, propose } as unknown as StoreNode, systemClock);
+    const moves = [{ firstSection: toSectionId(0), sectionCount: sections.length, to: set.view().allocs[0]! }];
+    const decision = { arbiterTerm: 1, basedOn: set.state.version, moves, cause: 'noOwner', reason: '' } as const;
+    await port.assign(decision);
+    for (let section = 1; section < 20_000; section += 2) set.state.setSection(section, { ...sections[section]!, isPinned: true });
+    await port.assign(decision);
+    const counts = proposed.flatMap((command) => (command.type === 'assign' ? command.runs.map(({ sectionCount }) => sectionCount) : []));
+    expect(counts).to.deep.equal([sections.length, WINDOWS_PER_DECISION_MAX]);
+  });
+
   it('shows nothing while the node does not lead, or before the bootstrap', () => {
     const { node, port } = join(TestReplica.with(A));
     node.isLeading = false;
