@@ -78,6 +78,20 @@ describe('SelfFence', () => {
     expect(disowned).to.deep.equal([]);
   });
 
+  it('confirms a later suspect after an earlier one closed while it waited for its turn', async () => {
+    fence.suspect(served(1));
+    const closing = served(2);
+    fence.suspect(closing);
+    closing.isOpen = false;
+    await clock.elapse(2_000);
+    expect(asked).to.have.length(1);
+    fence.suspect(served(3));
+    expect(asked.map(({ sections }) => sections.map(({ section }) => section))).to.deep.equal([[1], [3]]);
+    asked[1]!.answer(false);
+    await clock.settle();
+    expect(disowned).to.deep.equal([3]);
+  });
+
   it('asks nothing after stop, and leaves no timer behind', async () => {
     fence.suspect(served(7));
     fence.suspect(served(8));
