@@ -66,7 +66,7 @@ export class Drain {
 
   /** Returns false if the store has not confirmed the release. */
   async #drain(giveUpMs: () => number): Promise<boolean> {
-    const { clock, stopped, sections, stopServing, release, handoffs } = this.#options;
+    const { clock, stopped, sections, routing, stopServing, release, handoffs } = this.#options;
     const { sender } = handoffs;
     const successors = await this.#handOffAll(giveUpMs);
     if (successors === 'some') this.#reportUnfinished('move', sections.openedCount);
@@ -83,11 +83,13 @@ export class Drain {
     if (!isSaved && successors !== 'some') for (const allocator of allocators) allocator.withholdCounters();
     const released = release(allocators).then(() => true);
     // An unreachable store gets only a short wait.
-    if (successors === 'unknown') return (await Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)])) === true;
-    await released;
-    if (successors === 'none') return true;
+    const isReleased = await (successors === 'unknown' ? Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)]) : released);
+    if (isReleased !== true) return false;
+    // A move that was planned earlier has its successor, whatever the store said since. The next table shows that.
+    if (sections.count > 0 && allocators.some(({ section }) => sections.isLeaving(section))) await routing.waitForUpdate(INSTALL_LIMIT_MS);
     // A successor that has just taken over may still be fetching counters.
-    while (sender.unfetched.length > 0 && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
+    const isWanted = (): boolean => sender.hasWaitingSuccessor || (successors === 'some' && sender.unfetched.length > 0);
+    while (isWanted() && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
     return true;
   }
 

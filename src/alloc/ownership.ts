@@ -86,6 +86,8 @@ export class Ownership {
   readonly #mayBeSparse = (): boolean => this.#clusterLevel >= SPARSE_PAGES_LEVEL;
   /** Set when a drain has sealed all sections and begun to release them. */
   #isReleasingAll = false;
+  /** The sections that were opened after the final step of a drain had begun. */
+  readonly #openedLate: SectionAllocator[] = [];
 
   constructor(options: OwnershipOptions) {
     const { id, clock, random, observe } = options;
@@ -181,9 +183,10 @@ export class Ownership {
     this.handoffs.adopted(assignment, (section) => index.rangeOf(section).epoch, previous && changedRanges(previous, table));
     // Unused sections have no counters to hand off. They are released by range, and the same log entry grants them to
     // their next owner.
-    this.#releaser.releaseIdle(this.sections.giveUpLeaving());
+    this.#releaser.releaseIdle(this.#isReleasingAll ? this.sections.giveUpNew() : this.sections.giveUpLeaving());
     // Sections granted after the final seal of a drain are released immediately.
-    if (this.#isReleasingAll) this.#releaseGranted();
+    const late = this.#isReleasingAll ? this.#openedLate.splice(0).filter(({ isOpen }) => isOpen) : [];
+    this.#sealAndRelease(late, { handsOff: false });
     this.routing.wakeWaiters();
   }
 
@@ -222,8 +225,12 @@ export class Ownership {
     const { raiseAheadMs } = this.#options;
     const uidCount = counterCountOf(this.#layout, section);
     const isKeySection = this.#isKeySection(section);
-    const shared = { clock: this.#clock, raiser: this.#raiser, mayBeSparse: this.#mayBeSparse };
-    return new SectionAllocator({ ...shared, section, epoch, uidCount, isKeySection, base, maxSeq, raiseBy, raiseAheadMs, installed });
+    // Spreading shared options here would double the cost of opening a section.
+    const [clock, raiser, mayBeSparse] = [this.#clock, this.#raiser, this.#mayBeSparse];
+    const options = { clock, raiser, mayBeSparse, section, epoch, uidCount, isKeySection, base, maxSeq, raiseBy, raiseAheadMs, installed };
+    const allocator = new SectionAllocator(options);
+    if (this.guard.isDraining) this.#openedLate.push(allocator);
+    return allocator;
   }
 
   /** Key sections can appear with any table. */
@@ -234,11 +241,6 @@ export class Ownership {
 
   #isKeySection(section: SectionId): boolean {
     return section >= sectionCountOf(this.#layout.geometry);
-  }
-
-  #releaseGranted(): void {
-    this.#releaser.releaseIdle(this.sections.giveUpIdle(() => true));
-    this.#sealAndRelease(this.sections.openAllocators(), { handsOff: false });
   }
 
   #sealAndRelease(allocators: readonly SectionAllocator[], how: { readonly handsOff: boolean }): void {
@@ -436,7 +438,8 @@ function checkAssignment(
   for (const { firstSection, sectionCount, epoch } of windows) {
     if (firstSection < end) throw new SeqError('PROTOCOL', `the window for section ${firstSection} is out of order`);
     end = firstSection + sectionCount;
-    for (const section of [firstSection, (firstSection + sectionCount - 1) as SectionId]) {
+    // Check the first and the last section.
+    for (let section = firstSection; section < end; section = (section + Math.max(1, sectionCount - 1)) as SectionId) {
       const owner = index.ownerOf(section);
       if (owner.alloc?.id === own.id && owner.epoch === epoch) continue;
       const whose = `'${owner.alloc?.id ?? 'nobody'}' at epoch ${owner.epoch}`;

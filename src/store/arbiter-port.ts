@@ -47,4 +47,6 @@ export interface LeaseAuthority {
   recordRenewal(incarnation: Incarnation, loads: readonly SectionLoad[], unusedCount: bigint): void;
   /** Time since the last renewal that this leader granted, or `undefined` if there was none. */
   heardMsAgo(incarnation: Incarnation): number | undefined;
+  /** Time until the incarnation's lease has certainly expired. A new leader counts from its election. */
+  waitLeftMs(incarnation: Incarnation): number | undefined;
 }

@@ -1,7 +1,7 @@
 import { existsSync, openSync, readSync, writeSync } from 'node:fs';
 
 // Preloaded into a node. The first SIGUSR2 starts the measurement; the second, or the exit, logs the longest turn.
-const SAMPLE_EVERY_MS = 2;
+const SAMPLE_EVERY_MS = 5;
 /** On Linux, the first two fields are how long this thread has run and how long it has waited for a core, in ns. */
 const SCHEDSTAT = '/proc/thread-self/schedstat';
 

@@ -283,8 +283,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('sparse-digest-without-format', {
     rule: 'rule 16: the digest covers the format of the pages',
     file: 'alloc/counters/page.ts',
-    from: 'update(format.domain)',
-    to: 'update(UID_PAGES.domain)',
+    from: 'Buffer.from(format.domain)',
+    to: 'Buffer.from(UID_PAGES.domain)',
     test: ['alloc/counters/sparse.test.ts', 'never share a digest'],
   }),
   mutant('sparse-successor-keeps-pages', {

@@ -6,6 +6,7 @@ import { CLIENT_MUTANTS } from './client-mutants.js';
 import { CONSOLE_MUTANTS } from './console-mutants.js';
 import { DAEMON_MUTANTS } from './daemon-mutants.js';
 import { GATEWAY_MUTANTS } from './gateway-mutants.js';
+import { HANDOFF_MUTANTS } from './handoff-mutants.js';
 import { IDENTITY_MUTANTS } from './identity-mutants.js';
 import { MISTAKE_MUTANTS } from './mistake-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
@@ -26,6 +27,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CONSOLE_MUTANTS,
   ...DAEMON_MUTANTS,
   ...GATEWAY_MUTANTS,
+  ...HANDOFF_MUTANTS,
   ...IDENTITY_MUTANTS,
   ...MISTAKE_MUTANTS,
   ...MODEL_MUTANTS,

@@ -1,14 +1,12 @@
 import { OwnedSections } from '../../src/alloc/counters/owned-sections.js';
 import { SectionAllocator } from '../../src/alloc/counters/section-allocator.js';
+import { BATCH_SECTIONS_MAX } from '../../src/alloc/handoff/limits.js';
 import { planDrain } from '../../src/arbiter/planner.js';
 import { systemClock } from '../../src/base/clock.js';
 import { uidCountOf } from '../../src/model/geometry.js';
 import { type Slot, toSectionId } from '../../src/model/ids.js';
 import type { Caller, ReleasedRange } from '../../src/store/state/command.js';
 import { ScaledSet } from './set.js';
-
-/** Sections of one pull are sealed and released together (alloc/handoff/receiver.ts). */
-const SECTIONS_PER_PULL = 32;
 
 /** What the planned stop of one AllocSvr comes to, without network and disks. */
 export interface StopFigures {
@@ -53,7 +51,7 @@ export function plannedStop({ sectionCount, usedCount }: { readonly sectionCount
   apply(set.planMove(moves));
   const idle = turn(() => owned.giveUpIdle((run) => run.leaving));
   release(idle.map(({ base, ...run }) => ({ ...run, trueMax: base })));
-  for (let at = 0; at < used.length; at += SECTIONS_PER_PULL) release(used.slice(at, at + SECTIONS_PER_PULL).map(sealed));
+  for (let at = 0; at < used.length; at += BATCH_SECTIONS_MAX) release(used.slice(at, at + BATCH_SECTIONS_MAX).map(sealed));
   if (set.state.windowsOf(leaving).length > 0) throw new Error('something was left behind');
   const workMs = turnsMs.reduce((sum, each) => sum + each, 0);
   return { sections: sectionCount, usedSections: used.length, entries, entryBytes, workMs, longestMs: Math.max(...turnsMs) };

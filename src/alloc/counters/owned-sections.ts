@@ -111,7 +111,12 @@ export class OwnedSections {
     return this.#giveUp(this.#windows.filter(isWanted), 1);
   }
 
-  /** Calls giveUpIdle() for the changed windows that are leaving. Short gaps move with the sections around them. */
+  /** Gives up the unused sections of the windows that the newest table changed. */
+  giveUpNew(): readonly IdleRange[] {
+    return this.#giveUp(this.#newWindows, 1);
+  }
+
+  /** Gives up the unused sections of the changed windows that are leaving. Short gaps move with the sections around them. */
   giveUpLeaving(): readonly IdleRange[] {
     const leaving = this.#newWindows.filter((range) => range.leaving);
     return this.#giveUp(leaving, Math.min(SECTIONS_PER_WINDOW_BLOCK, Math.ceil(this.#allocators.size / USED_PER_GAP_SECTION)));

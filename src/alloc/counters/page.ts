@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { SeqError } from '../../base/errors.js';
 import { type Seq, SEQ_MAX } from '../../model/ids.js';
 
@@ -160,7 +160,7 @@ export function checkPage(bytes: Uint8Array, slotCount: number, format = UID_PAG
 }
 
 export function hashPage(bytes: Uint8Array): Uint8Array {
-  return createHash('sha256').update(bytes).digest();
+  return hash('sha256', bytes, 'buffer');
 }
 
 /**
@@ -175,17 +175,17 @@ export function digestOf(
   },
   format = UID_PAGES,
 ): string {
-  const digest = createHash('sha256').update(format.domain);
   const head = Buffer.alloc(12);
   head.writeBigUInt64BE(counters.defaultSeq, 0);
   head.writeUInt32BE(counters.uidCount, 8);
-  digest.update(head);
-  for (const [page, hash] of counters.hashes) {
+  // One call is several times faster than a Hash object, and a stop computes a digest for every section.
+  const parts: Uint8Array[] = [Buffer.from(format.domain), head];
+  for (const [page, pageHash] of counters.hashes) {
     const index = Buffer.alloc(4);
     index.writeUInt32BE(page, 0);
-    digest.update(index).update(hash);
+    parts.push(index, pageHash);
   }
-  return digest.digest('hex');
+  return hash('sha256', Buffer.concat(parts), 'hex');
 }
 
 /** Reads varints as numbers, or as bigints above 2^53. Throws PROTOCOL for a varint that is not in shortest form. */

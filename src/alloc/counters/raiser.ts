@@ -21,6 +21,8 @@ const RETRY_MAX_MS = 1_000;
 const REFUSED_RETRY_MS = 500;
 /** How often the rates are sampled and the hottest sections are determined. */
 const SAMPLE_EVERY_MS = 1_000;
+/** Sections sampled in one turn of the event loop, which takes a few milliseconds. */
+const SAMPLES_PER_TURN = 2_048;
 
 interface RaiseRequest {
   readonly allocator: SectionAllocator;
@@ -98,9 +100,14 @@ export class Raiser implements RaiseScheduler {
     this.#active.clear();
   }
 
-  #sample(): void {
-    for (const allocator of this.#active) if (!allocator.sample()) this.#active.delete(allocator);
-    this.#loads = hottest(this.#active);
+  /** A sample that does not fit one turn continues in the next, with the sections and the loads that it has so far. */
+  #sample(allocators = [...this.#active], loads: readonly SectionLoad[] = []): void {
+    if (this.#abort.signal.aborted) return;
+    const sampled = allocators.splice(-SAMPLES_PER_TURN);
+    for (const allocator of sampled) if (!allocator.sample()) this.#active.delete(allocator);
+    const hottestSoFar = hottest([...loads, ...sampled.filter((allocator) => this.#active.has(allocator))]);
+    if (allocators.length > 0) return this.#clock.defer(() => this.#sample(allocators, hottestSoFar));
+    this.#loads = hottestSoFar;
     this.#stopSampling = this.#active.size === 0 ? undefined : this.#clock.after(SAMPLE_EVERY_MS, () => this.#sample());
   }
 

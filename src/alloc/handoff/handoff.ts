@@ -11,7 +11,7 @@ import type { SealedCounters } from '../counters/counters.js';
 import type { OwnedSections, SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
-import { WORK_PER_TURN } from './limits.js';
+import { BATCH_SECTIONS_MAX, WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
@@ -56,11 +56,13 @@ export class HandoffCoordinator {
   #hasRestored = false;
   #isStopped = false;
   readonly #turns: FairQueue;
-  /** The sections that await their counters, and since when. */
+  /** The sections of recent tables that await their counters and have not been tried yet. */
+  #untriedCount = 0;
+  /** The sections whose counters are being fetched, and since when they have waited. */
   readonly #installing = new Map<SectionId, number>();
-  /** Those of them for which calls are waiting. */
+  /** The awaited sections for which calls are waiting. */
   readonly #waiters = new Map<SectionId, { readonly done: Promise<void>; readonly wake: () => void }>();
-  /** The sections to try next. Those with waiting calls have their own queue, so they do not wait behind thousands. */
+  /** The sections to try again. Those with waiting calls have their own queue, so they do not wait behind thousands. */
   readonly #due = new Set<SectionId>();
   readonly #urgent = new Set<SectionId>();
 
@@ -116,12 +118,7 @@ export class HandoffCoordinator {
    */
   adopted({ incoming }: Pick<Assignment, 'incoming'>, epochOf: (section: SectionId) => Epoch, changed = ALL_SECTIONS): void {
     this.sender.adopted(epochOf, changed);
-    const { sections, clock } = this.#options;
-    const nowMs = clock.nowMs();
-    for (const section of sections.awaitedSections()) {
-      if (!this.#installing.has(section)) this.#installing.set(section, nowMs);
-      this.#enqueue(this.#due, section);
-    }
+    void this.#tryAll(this.#options.sections.awaitedSections());
     this.#receiver.expect(incoming, (section) => this.isInstalling(section));
   }
 
@@ -149,13 +146,12 @@ export class HandoffCoordinator {
 
   /** Sections that wait for their counters. */
   get installingCount(): number {
-    return this.#installing.size;
+    return this.#isStopped ? 0 : this.#untriedCount + this.#installing.size;
   }
 
   stop(): void {
     this.#isStopped = true;
     this.#receiver.stop();
-    this.#installing.clear();
     for (const { wake } of this.#waiters.values()) wake();
   }
 
@@ -171,6 +167,18 @@ export class HandoffCoordinator {
     if (why !== undefined) this.#options.observe({ type: 'countersRefused', why });
   }
 
+  async #tryAll(sections: readonly SectionId[]): Promise<void> {
+    const sinceMs = this.#options.clock.nowMs();
+    this.#untriedCount += sections.length;
+    // Adopting a large table has used up this turn.
+    if (sections.length > BATCH_SECTIONS_MAX) await this.#turns.yield();
+    for (const section of sections) {
+      await this.#turns.admit();
+      this.#untriedCount -= 1;
+      this.#try(section, sinceMs);
+    }
+  }
+
   /** A queue that is not empty is being processed. */
   #enqueue(queue: Set<SectionId>, section: SectionId): void {
     const isIdle = queue.size === 0;
@@ -182,17 +190,25 @@ export class HandoffCoordinator {
     for (const section of queue) {
       await this.#turns.admit();
       queue.delete(section);
-      if (this.#isStopped) return;
-      const range = this.#options.sections.awaited(section);
-      if (range !== undefined && this.#install(section, range) === 'pending') continue;
-      this.#installing.delete(section);
-      this.#waiters.get(section)?.wake();
-      this.#waiters.delete(section);
+      this.#try(section, this.#options.clock.nowMs());
     }
   }
 
+  #try(section: SectionId, fromMs: number): void {
+    if (this.#isStopped) return;
+    const sinceMs = this.#installing.get(section) ?? fromMs;
+    const range = this.#options.sections.awaited(section);
+    if (range !== undefined && this.#install(section, range, sinceMs) === 'pending') {
+      this.#installing.set(section, sinceMs);
+      return;
+    }
+    this.#installing.delete(section);
+    this.#waiters.get(section)?.wake();
+    this.#waiters.delete(section);
+  }
+
   /** Opens the section, with or without counters, unless they are still being fetched. */
-  #install(section: SectionId, { epoch, base, handoff }: WindowRange): 'opened' | 'pending' {
+  #install(section: SectionId, { epoch, base, handoff }: WindowRange, sinceMs: number): 'opened' | 'pending' {
     assert(handoff !== undefined, 'an awaited section has a handoff');
     const { clock, sections, observe, id } = this.#options;
     const own = this.sender.take(section, handoff.epoch);
@@ -205,7 +221,7 @@ export class HandoffCoordinator {
     sections.install(section, epoch, counters);
     // This epoch has opened, so nobody can use the retained counters any more.
     if (own !== undefined) this.sender.forget(section);
-    const tookMs = clock.nowMs() - (this.#installing.get(section) ?? clock.nowMs());
+    const tookMs = clock.nowMs() - sinceMs;
     if (counters === undefined) observe({ type: 'handoffFellBack', section, epoch, from: handoff.from, tookMs });
     else observe({ type: 'handoffInstalled', section, epoch, from: handoff.from, pageCount: [...counters.touchedPages()].length, tookMs });
     return 'opened';

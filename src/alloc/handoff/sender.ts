@@ -86,6 +86,11 @@ export class HandoffSender {
     return this.#keptWhere(({ isFetched, isRestored }) => !isFetched && !isRestored);
   }
 
+  /** Whether the next epoch of some `unfetched` counters has begun, so that its owner is waiting for them. */
+  get hasWaitingSuccessor(): boolean {
+    return this.#kept.size > this.#unclaimed.size && this.unfetched.some(({ section }) => !this.#unclaimed.has(section));
+  }
+
   /** Counters that must outlive this process. Until the next epoch begins, a successor that has them may stop too. */
   get unclaimed(): SealedCounters[] {
     return this.#keptWhere(({ isFetched, sealed }) => !isFetched || this.#unclaimed.has(sealed.section));
@@ -114,6 +119,12 @@ export class HandoffSender {
 
   /** Applies the epochs of a newer table, which differs from the previous one only in `changed`. */
   adopted(epochOf: (section: SectionId) => Epoch, changed: readonly SectionRange[]): void {
+    // After a restart, one table may begin the next epoch of every section, and adopting it has used up this turn.
+    if (this.#restoredCount > BATCH_SECTIONS_MAX) this.#turns.enqueue(() => this.#claim(epochOf, changed));
+    else this.#claim(epochOf, changed);
+  }
+
+  #claim(epochOf: (section: SectionId) => Epoch, changed: readonly SectionRange[]): void {
     const claimed: Kept[] = [];
     for (const section of keysIn(this.#unclaimed, changed)) {
       const kept = this.#unclaimed.get(section);

@@ -231,7 +231,11 @@ async function drain(node: StoreNode, authority: LeaseAuthority, clock: Clock, r
   const { result } = await node.propose({ type: 'drain', ...caller, reason: `${caller.allocId} is about to stop`, atMs: clock.wallMs() });
   throwRefusal(result);
   const { leaseMs } = clusterOf(node).lease;
-  const isAlive = (incarnation: Incarnation): boolean => (authority.heardMsAgo(incarnation) ?? Number.POSITIVE_INFINITY) < leaseMs;
+  const isAlive = (incarnation: Incarnation): boolean => {
+    const heardMsAgo = authority.heardMsAgo(incarnation);
+    // A new leader has heard nobody yet. If it reported no successor, the caller would stop handing off.
+    return heardMsAgo === undefined ? (authority.waitLeftMs(incarnation) ?? 0) > 0 : heardMsAgo < leaseMs;
+  };
   const successors = node.state.allocs.filter(({ state, incarnation }) => state === 'joined' && isAlive(incarnation));
   // The drain is applied, so this state contains every earlier grant, and no more will follow.
   return { assignment: assignmentOf(node, caller, request.windowQuery), successorCount: successors.length };

@@ -1,3 +1,4 @@
+import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { totalSectionCountOf } from '../../model/keys.js';
 import { isNewer, isSame, type Version } from '../../model/version.js';
@@ -21,12 +22,14 @@ type LoadPage = (query: wire.WindowQuery) => Promise<wire.Assignment | undefined
  * change stays the same object, which lets the AllocSvr skip it.
  */
 export class AssignmentCache {
+  readonly #clock: Pick<Clock, 'defer'>;
   readonly #load: LoadPage;
   /** The newest complete assignment that was built from pages. */
   #known: { readonly assignment: Assignment; readonly blocks: Blocks } | undefined;
   #catchingUp: Promise<Assignment> | undefined;
 
-  constructor(load: LoadPage) {
+  constructor(clock: Pick<Clock, 'defer'>, load: LoadPage) {
+    this.#clock = clock;
     this.#load = load;
   }
 
@@ -40,17 +43,17 @@ export class AssignmentCache {
    * Throws PROTOCOL for an invalid reply, and rejects with the SeqError of a failed Load.
    */
   complete(reply: wire.Assignment | undefined): Assignment | Promise<Assignment> {
-    const part = assignmentFromWire(reply);
-    const page = reply?.page;
     // A store before release 0.3.0 sends all windows.
-    if (page === undefined) return part;
-    const { version } = part.table;
+    if (reply?.page === undefined) return assignmentFromWire(reply);
+    const { page } = reply;
+    const version = versionOf(reply);
     const known = this.#known;
     if (known !== undefined && !isNewer(version, known.assignment.table.version)) return known.assignment;
     // The changes since an older version include those since ours. The changes since a newer version do not.
     const isEnough = page.since === undefined || (known !== undefined && !isNewer(versionFromWire(page.since), known.assignment.table.version));
     if (!isEnough || page.nextBlock !== 0) return this.#catchUpTo(version);
     const blocks = [...(known?.blocks ?? [])];
+    const part = assignmentFromWire(reply);
     replaceBlocks(blocks, part, page);
     return this.#keep(part, blocks);
   }
@@ -89,6 +92,8 @@ export class AssignmentCache {
         first ??= part.table.version;
         firstBlock = nextBlock;
       } while (firstBlock !== 0);
+      // Adopting many windows takes a turn of its own.
+      await new Promise<void>((resolve) => this.#clock.defer(resolve));
       if (isSame(first, part.table.version)) return this.#keep(part, blocks);
       since = first;
     }
@@ -102,6 +107,11 @@ export class AssignmentCache {
     this.#known = { assignment, blocks };
     return assignment;
   }
+}
+
+function versionOf({ routing }: wire.Assignment): Version {
+  if (routing?.version === undefined) throw new SeqError('PROTOCOL', 'an assignment without a routing version');
+  return versionFromWire(routing.version);
 }
 
 function queryOf(since: Version | undefined, firstBlock: number): wire.WindowQuery {

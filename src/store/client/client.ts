@@ -284,7 +284,7 @@ export class StoreClient {
   /** Windows belong to one incarnation. An AllocSvr has only one, so one cache suffices. */
   #cacheOf({ allocId, incarnation }: Caller): AssignmentCache {
     const load = (query: WindowQuery) => this.#loadPage({ allocId, incarnation }, query, { timeoutMs: PAGE_TIMEOUT_MS });
-    if (this.#cache?.incarnation !== incarnation) this.#cache = { incarnation, assignments: new AssignmentCache(load) };
+    if (this.#cache?.incarnation !== incarnation) this.#cache = { incarnation, assignments: new AssignmentCache(this.#clock, load) };
     return this.#cache.assignments;
   }
 

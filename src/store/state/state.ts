@@ -405,17 +405,20 @@ export class StoreState {
   }
 
   #windowOf({ epoch, base, maxSeq, next, handoff }: Section, first: number, sectionCount: number): WindowRange {
-    const fromAddress = handoff && this.#allocs.get(handoff.from)?.address;
-    return {
+    const window: { -readonly [Field in keyof WindowRange]: WindowRange[Field] } = {
       firstSection: toSectionId(first),
       sectionCount,
       epoch,
       base,
       maxSeq,
       leaving: next !== undefined,
-      ...optional('next', next?.allocId),
-      ...optional('handoff', handoff && { ...handoff, ...optional('fromAddress', fromAddress) }),
     };
+    // Spreads would take most of the time of a reply with thousands of windows.
+    if (next !== undefined) window.next = next.allocId;
+    if (handoff === undefined) return window;
+    const fromAddress = this.#allocs.get(handoff.from)?.address;
+    window.handoff = fromAddress === undefined ? handoff : { epoch: handoff.epoch, digest: handoff.digest, from: handoff.from, fromAddress };
+    return window;
   }
 
   #makeTable({ clusterId, foundingId, version, geometry, keySlots, writeTimeoutMs, lease }: Cluster): RoutingTable {

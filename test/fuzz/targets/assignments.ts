@@ -96,7 +96,7 @@ function take(node: AllocNode, { kind, payload }: Frame): Outcome {
 
 /** Passes a reply through the cache. A page that needs further pages gets none. */
 function completed(reply: wire.Assignment): Assignment {
-  const assignment = new AssignmentCache(() => new Promise(() => {})).complete(reply);
+  const assignment = new AssignmentCache(new VirtualClock(), () => new Promise(() => {})).complete(reply);
   if (assignment instanceof Promise) throw new SeqError('UNAVAILABLE', 'further pages are needed');
   return assignment;
 }

@@ -20,7 +20,7 @@ export const storeServiceTarget: Target = {
       const storeNode = node as unknown as StoreNode;
       const watchers = new Watchers({ assignmentOf: (caller) => assignmentOf(storeNode, caller), version: () => node.state.version });
       node.afterProposal = () => watchers.push();
-      const authority = { mayRenew: () => true, recordRenewal: () => undefined, heardMsAgo: () => 5 };
+      const authority = { mayRenew: () => true, recordRenewal: () => undefined, heardMsAgo: () => 5, waitLeftMs: () => 0 };
       return [storeService({ node: storeNode, authority, watchers, handlers, clock }), storeRouteService(storeNode, handlers)];
     }),
 };

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { SectionCounters } from '../../../../src/alloc/counters/counters.js';
-import { digestOf, hashPage, KEY_PAGES, UID_PAGES } from '../../../../src/alloc/counters/page.js';
+import { digestOf, hashPage, KEY_PAGES, SPARSE_UID_PAGES, UID_PAGES } from '../../../../src/alloc/counters/page.js';
 import { CounterAssembler } from '../../../../src/alloc/handoff/receiver.js';
 import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot } from '../../../../src/model/ids.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -58,7 +58,56 @@ describe('sparse counters', () => {
 
   it('never share a digest between formats, in which the same bytes are other counters', () => {
     const counters = { defaultSeq: 0n as Seq, uidCount: 10, hashes: [[0, hashPage(Uint8Array.of(1, 1))] as const] };
-    expect(digestOf(counters, KEY_PAGES)).to.not.equal(digestOf(counters, UID_PAGES));
+    expect(new Set([KEY_PAGES, UID_PAGES, SPARSE_UID_PAGES].map((format) => digestOf(counters, format))).size).to.equal(3);
+  });
+
+  describe('in sparse uid pages', () => {
+    const scattered = (mayBeSparse: boolean): SectionCounters => {
+      const section = open({ uidCount: 100_000, mayBeSparse: () => mayBeSparse });
+      for (let slot = 400; slot < section.uidCount; slot += 431) take(section, slot, 1);
+      return section;
+    };
+    const sizesOf = (section: SectionCounters): number[] => [...section.touchedPages()].map((page) => section.copyPage(page).bytes.length);
+
+    it('take one page of 3 bytes a counter, but only if the cluster level allows it', () => {
+      expect(sizesOf(scattered(true))).to.deep.equal([3 * 232]);
+      expect(sizesOf(scattered(false))).to.have.length(98);
+    });
+
+    it('keep every counter across owners that choose different formats', () => {
+      const random = new SeededRandom(2);
+      let section = open({ uidCount: 300_000, mayBeSparse: () => true });
+      const expected = new Map<number, bigint>();
+      const formats: boolean[] = [];
+      for (const [stepCount, mayBeSparse] of [
+        [300, false],
+        [300, true],
+        [300, true],
+        [30_000, true],
+        [1, true],
+      ] as const) {
+        for (let step = 0; step < stepCount; step++) {
+          const [slot, count] = [random.below(section.uidCount), step === 7 ? 2 ** 33 : 1 + random.below(200)];
+          expected.set(slot, (expected.get(slot) ?? 0n) + BigInt(count));
+          take(section, slot, count);
+          // The first digest fixes the format, however many counters follow.
+          if (step === 100) section.digest();
+        }
+        formats.push(section.isSparse);
+        section = handOff(section, mayBeSparse);
+      }
+      expect(formats).to.deep.equal([true, false, true, true, false]);
+      expect([...expected].find(([slot, seq]) => section.current(slot as Slot).seq !== seq)).to.equal(undefined);
+    });
+
+    it('are rejected beside pages of another format, and in a key section', () => {
+      const assemblerOf = (isKeySection: boolean) =>
+        new CounterAssembler({ section: 0 as SectionId, epoch: 1 as Epoch, uidCount: 5_000, isKeySection });
+      const page = { page: 0, bytes: Uint8Array.of(1, 1) };
+      const mixed = assemblerOf(false);
+      mixed.add({ ...page, page: 1 });
+      for (const assembler of [mixed, assemblerOf(true)]) expect(() => assembler.add({ ...page, isSparse: true })).to.throw('in the wrong format');
+    });
   });
 });
 
@@ -74,10 +123,10 @@ function take(section: SectionCounters, slot: number, count: number): bigint {
   return last >= 0 ? BigInt(last) : section.next(slot as Slot, count)! + BigInt(count - 1);
 }
 
-function handOff(from: SectionCounters): SectionCounters {
+function handOff(from: SectionCounters, mayBeSparse = false): SectionCounters {
   const { uidCount, isKeySection, defaultSeq, trueMax } = from;
   const installed = new CounterAssembler({ section: 0 as SectionId, epoch: 1 as Epoch, uidCount, isKeySection });
-  for (const page of from.touchedPages()) installed.add({ page, bytes: from.copyPage(page).bytes });
+  for (const page of from.touchedPages()) installed.add({ page, bytes: from.copyPage(page).bytes, isSparse: from.isSparse });
   installed.end({ epoch: installed.epoch, defaultSeq, trueMax, digest: from.digest() });
-  return open({ uidCount, isKeySection, base: trueMax, installed });
+  return open({ uidCount, isKeySection, base: trueMax, installed, mayBeSparse: () => mayBeSparse });
 }

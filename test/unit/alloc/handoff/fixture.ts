@@ -87,10 +87,10 @@ export class HandoffFixture {
   readonly #watchers = new Map<Incarnation, WatchHandlers>();
   #incarnations: Record<string, number> = {};
 
-  constructor(seed = 1) {
+  constructor(seed = 1, { geometry = GEOMETRY, level = 1 } = {}) {
     this.random = new SeededRandom(seed);
     const lease = { leaseMs: 3000, driftPpm: 10_000, marginMs: 100 };
-    this.apply({ type: 'init', clusterId: CLUSTER_ID, generation: 1000, geometry: GEOMETRY, lease, raiseBy: 100n, members: [], level: 1 });
+    this.apply({ type: 'init', clusterId: CLUSTER_ID, generation: 1000, geometry, lease, raiseBy: 100n, members: [], level });
   }
 
   apply(command: Command): Result {
@@ -216,7 +216,13 @@ export class HandoffFixture {
   assignmentOf({ id, incarnation }: { readonly id: AllocId; readonly incarnation: Incarnation }): Assignment {
     const caller = { allocId: id, incarnation };
     const { sets } = this.state.cluster!;
-    return { table: this.state.table()!, windows: this.state.windowsOf(caller), incoming: this.state.incomingOf(caller), sets };
+    return {
+      table: this.state.table()!,
+      windows: this.state.windowsOf(caller),
+      incoming: this.state.incomingOf(caller),
+      sets,
+      level: this.state.level,
+    };
   }
 
   #runs({ allocId, incarnation }: Caller, sections: readonly number[]) {
@@ -240,12 +246,12 @@ export class HandoffFixture {
       if (!this.state.isCurrent(caller))
         throw new SeqError('NOT_OWNER', `incarnation ${incarnation} of ${allocId} is a former one`, { superseded: true });
     };
-    const { lease, raiseBy } = this.state.cluster!;
+    const { lease, raiseBy, geometry } = this.state.cluster!;
     return {
       register: ({ address, zone }) =>
         run('register', () => {
           done(this.apply({ type: 'register', ...caller, address, zone }));
-          return { clusterId: CLUSTER_ID, geometry: GEOMETRY, raiseBy, lease };
+          return { clusterId: CLUSTER_ID, geometry, raiseBy, lease };
         }),
       renewOnce: ({ routingVersion }) =>
         run('renew', () => {

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { SectionAllocator } from '../../../../src/alloc/counters/section-allocator.js';
+import { BATCH_SECTIONS_MAX } from '../../../../src/alloc/handoff/limits.js';
 import { Releaser, toRanges } from '../../../../src/alloc/handoff/releaser.js';
 import { SeqError } from '../../../../src/base/errors.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
@@ -50,6 +51,21 @@ describe('Releaser', () => {
       isGivenUp: () => true,
       onError: () => log.push('error'),
     });
+  });
+
+  it('releases more sections than an argument list can hold, in bounded requests', async () => {
+    const idle = Array.from({ length: 150_000 }, (_, at) => ({
+      firstSection: (2 * at) as SectionId,
+      sectionCount: 1,
+      epoch: 1 as Epoch,
+      base: 0n as Seq,
+    }));
+    const one = sealed(300_000);
+    releaser.releaseIdle(idle);
+    releaser.release(idle.map(() => one));
+    await releaser.idle();
+    expect(asked.flat()).to.have.length(300_000);
+    expect(Math.max(...asked.map(({ length }) => length))).to.equal(BATCH_SECTIONS_MAX);
   });
 
   it('joins neighbouring sections of one epoch and one true maximum', () => {

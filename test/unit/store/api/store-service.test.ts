@@ -62,6 +62,11 @@ class StubNode implements Pick<StoreNode, 'state' | 'requireLeading' | 'propose'
 class StubAuthority implements LeaseAuthority {
   readonly identityOf: Incarnation[] = [];
   mayAnswer = true;
+  leftMs = 0;
+
+  waitLeftMs(): number {
+    return this.leftMs;
+  }
 
   mayRenew(): boolean {
     return this.mayAnswer;
@@ -261,6 +266,15 @@ describe('StoreService', () => {
   });
 
   describe('release and drain', () => {
+    it('counts an AllocSvr that a new leader has not heard yet as a successor, until its wait is over', async () => {
+      node.store.register(run('b2'));
+      const successorCount = async (): Promise<number> => (await channel.call(Store.drain, { ...A }, CALL)).successorCount;
+      authority.leftMs = 1;
+      expect(await successorCount()).to.equal(1);
+      authority.leftMs = 0;
+      expect(await successorCount()).to.equal(0);
+    });
+
     it('answer with what became of it', async () => {
       node.store.assign(A, 0, 2);
       expect(await release()).to.deep.equal({ releasedCount: 1, refusedCount: 0 });

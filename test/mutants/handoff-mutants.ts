@@ -1,0 +1,65 @@
+import { type Mutant, mutant } from './mutant.js';
+
+const CACHE_TEST = 'store/client/assignment-cache.test.ts';
+const BATCH_TEST = 'alloc/handoff/batches.test.ts';
+
+/** Seeded bugs in the paging of windows, the batches of a handoff, and the self-fence. */
+export const HANDOFF_MUTANTS: readonly Mutant[] = [
+  mutant('self-fence-stays-scheduled', {
+    rule: 'rule 25: a suspect that closes while it waits does not block later confirmations',
+    file: 'alloc/lease/ownership-check.ts',
+    from: 'this.#isScheduled = false; this.#startedAtMs = this.#clock.nowMs();',
+    to: 'this.#startedAtMs = this.#clock.nowMs();',
+    also: [{ from: 'if (suspects.length === 0) return;', to: 'if (suspects.length === 0) return; this.#isScheduled = false;' }],
+    test: ['alloc/lease/self-fence.test.ts', 'confirms a later suspect after an earlier one closed while it waited for its turn'],
+  }),
+  mutant('pages-of-different-versions', {
+    rule: 'invariant 3: the windows that a lease covers are those of one routing version',
+    file: 'store/client/assignment-cache.ts',
+    from: 'if (isSame(first, part.table.version))',
+    to: 'if (true)',
+    test: [CACHE_TEST, 'never combines pages of different versions into one table'],
+  }),
+  mutant('page-applied-across-a-gap', {
+    rule: 'invariant 3: changed windows apply only to the version that they were compared with, or a newer one',
+    file: 'store/client/assignment-cache.ts',
+    from: '!isEnough || page.nextBlock !== 0',
+    to: 'page.nextBlock !== 0',
+    test: [CACHE_TEST, 'loads the changes that lie between its own version and that of a pushed page'],
+  }),
+  mutant('loaded-state-has-no-changes', {
+    rule: 'invariant 3: a store that loads its state counts every window as changed',
+    file: 'store/state/records.ts',
+    from: 'state.takeTouched(); return state;',
+    to: 'state.takeTouched(); state.blocksChangedSince = () => []; return state;',
+    test: [CACHE_TEST, 'misses no change that a store made before it loaded its state'],
+  }),
+  mutant('sparse-pages-below-their-level', {
+    rule: 'a new format is written only at its cluster level',
+    file: 'alloc/ownership.ts',
+    from: 'this.#clusterLevel >= SPARSE_PAGES_LEVEL',
+    to: 'true',
+    test: [BATCH_TEST, 'sends only pages that release 0.2.0 reads'],
+  }),
+  mutant('counters-dropped-while-fetched', {
+    rule: 'a planned move makes no uid jump: the holder keeps its counters while a successor is fetching them',
+    file: 'alloc/handoff/sender.ts',
+    from: 'this.#fetchedCount > fetchedCount',
+    to: 'false',
+    test: [BATCH_TEST, 'for as long as they keep coming'],
+  }),
+  mutant('stop-leaves-its-successor-waiting', {
+    rule: 'a planned move makes no uid jump: a stop waits for the owners of the sections that it released',
+    file: 'alloc/drain.ts',
+    from: 'sender.hasWaitingSuccessor ||',
+    to: '',
+    test: [BATCH_TEST, 'waits for a planned successor even if the store has since reported that there is none'],
+  }),
+  mutant('fallback-while-counters-arrive', {
+    rule: 'a planned move makes no uid jump: a successor waits while counters keep arriving',
+    file: 'alloc/handoff/receiver.ts',
+    from: 'Math.max(sinceTick, progressTick)',
+    to: 'sinceTick',
+    test: [BATCH_TEST, 'for as long as they keep coming'],
+  }),
+];

@@ -1,0 +1,146 @@
+import { expect } from 'chai';
+import type { AllocEvent } from '../../../../src/alloc/events.js';
+import { BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from '../../../../src/alloc/handoff/limits.js';
+import { INSTALL_LIMIT_MS } from '../../../../src/alloc/handoff/receiver.js';
+import type { CounterChunk } from '../../../../src/alloc/handoff/sender.js';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { Epoch, SectionId } from '../../../../src/model/ids.js';
+import { HandoffFixture, type TestAlloc } from './fixture.js';
+
+const UIDS_PER_SECTION = 100_000;
+
+describe('a handoff of many sections', () => {
+  let fixture: HandoffFixture;
+  let a: TestAlloc;
+  let b: TestAlloc;
+  let all: number[];
+
+  /** Gives all sections to `a`. In those that `isUsed` selects, slot 5 stands at 1 and slot 6 at 3. */
+  async function start(sectionCount: number, { level = 3, isUsed = (section: number): boolean => section >= 0 } = {}): Promise<void> {
+    const geometry = { firstUid: 0n, lastUid: BigInt(sectionCount * UIDS_PER_SECTION - 1), uidsPerSection: UIDS_PER_SECTION };
+    fixture = new HandoffFixture(1, { geometry, level });
+    [a, b] = [await fixture.start('a', { file: true }), await fixture.start('b', { file: true })];
+    all = Array.from({ length: sectionCount }, (_, section) => section);
+    fixture.assign(fixture.caller(a), ...all);
+    for (const section of all.filter(isUsed)) {
+      fixture.next(a, section, { slot: 5 });
+      fixture.next(a, section, { slot: 6, count: 3 });
+    }
+  }
+  const moveAll = () => fixture.planMove(fixture.caller(b), ...all);
+  const nextNumbersAt = (alloc: TestAlloc) => [...new Set(all.map((section) => fixture.next(alloc, section, { slot: 5 })))];
+  const eventsOf = <Type extends AllocEvent['type']>({ events }: TestAlloc, wanted: Type) =>
+    events.filter((event): event is Extract<AllocEvent, { type: Type }> => event.type === wanted);
+  const unfinishedAt = (alloc: TestAlloc) => eventsOf(alloc, 'handoffUnfinished').map(({ stage, sectionCount }) => [stage, sectionCount]);
+
+  afterEach(() => fixture.expectRecoveryAndStop());
+
+  it('grows its batches up to the limit, and keeps every counter', async () => {
+    await start(2_000);
+    moveAll();
+    await fixture.clock.elapse(100);
+    expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([32, 128, 512, BATCH_SECTIONS_MAX, 304]);
+    expect(nextNumbersAt(b)).to.deep.equal([2n]);
+    expect(unfinishedAt(a)).to.deep.equal([]);
+  });
+
+  it('seals a large pull in smaller batches if its sections have many counters', async () => {
+    await start(2 * BATCH_SECTIONS_MIN, { level: 2 });
+    // Each page ends with a counter, so it has 1,024 bytes.
+    for (const section of all) for (let page = 1; page <= 40; page++) fixture.next(a, section, { slot: page * 1_024 - 1 });
+    fixture.faults.isDown = true;
+    moveAll();
+    const chunks: CounterChunk[] = [];
+    const sections = all.map((section) => ({ section: section as SectionId, epoch: 1 as Epoch, has: new Map() }));
+    await a.node.sender.pull({ allocId: b.id, sections }, { write: async (chunk) => void chunks.push(chunk), isCancelled: () => false });
+    expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([BATCH_SECTIONS_MIN, BATCH_SECTIONS_MIN]);
+    expect(Math.max(...chunks.map(({ pages }) => pages.length))).to.equal(64);
+  });
+
+  for (const level of [2, 3]) {
+    it(`sends ${level === 3 ? 'sparse pages' : 'only pages that release 0.2.0 reads'} at cluster level ${level}`, async () => {
+      await start(4, { level });
+      const formats = new Set<boolean | undefined>();
+      fixture.faults.tamper = (chunk) => {
+        for (const { isSparse } of chunk.pages) formats.add(isSparse);
+        return chunk;
+      };
+      moveAll();
+      await fixture.clock.elapse(100);
+      expect([[...formats], nextNumbersAt(b)]).to.deep.equal([[level === 3], [2n]]);
+    });
+  }
+
+  it('keeps serving the later batches while a release is stuck', async () => {
+    await start(2_000);
+    fixture.failures.set('release', new SeqError('UNAVAILABLE', 'no leader'));
+    moveAll();
+    await fixture.clock.elapse(500);
+    expect(fixture.next(a, 1_999)).to.equal(1n);
+  });
+
+  it('moves short unused gaps with their neighbours, so that the routing table stays short', async () => {
+    await start(3_000, { isUsed: (section) => section % 2 === 0 });
+    fixture.faults.delayMs = 10;
+    moveAll();
+    let rangeCount = 0;
+    for (let step = 0; step < 20; step++) {
+      await fixture.clock.elapse(10);
+      rangeCount = Math.max(rangeCount, fixture.state.table()!.runs.length);
+    }
+    // The gaps go first only once 1,024 sections in use are left.
+    expect(rangeCount).to.be.at.most(2 * 1_024 + 1);
+    expect(nextNumbersAt(b)).to.deep.equal([2n, 1n]);
+  });
+
+  it('fetches saved counters from another AllocSvr in batches, for as long as they keep coming', async () => {
+    await start(700);
+    fixture.successorCount = 0;
+    await Promise.all([a.node.drain({ withinMs: 20_000 }), fixture.clock.elapse(100)]);
+    fixture.crash(a);
+    a = await fixture.start('a', { file: true });
+    fixture.faults.delayMs = INSTALL_LIMIT_MS / 2;
+    fixture.assign(fixture.caller(b), ...all);
+    await fixture.clock.elapse(4 * INSTALL_LIMIT_MS);
+    expect(fixture.pulls.length).to.be.within(3, 6);
+    expect(nextNumbersAt(b)).to.deep.equal([2n]);
+    await fixture.clock.elapse(2_000);
+    expect(a.file).to.equal(undefined);
+  });
+
+  it('waits for a planned successor even if the store has since reported that there is none', async () => {
+    await start(3);
+    fixture.faults.isDown = true;
+    fixture.successorCount = 0;
+    moveAll();
+    void a.node.drain({ withinMs: 20_000 }).then(() => fixture.crash(a));
+    await fixture.clock.elapse(200);
+    fixture.faults.isDown = false;
+    await fixture.clock.elapse(500);
+    expect([a.isUp, nextNumbersAt(b)]).to.deep.equal([false, [2n]]);
+  });
+
+  describe('that does not finish', () => {
+    const drain = () => Promise.all([a.node.drain({ withinMs: 4_000 }), fixture.clock.elapse(4_000)]);
+
+    it('reports the sections that a stop could not move in time, and those whose counters were never fetched', async () => {
+      await start(5, { isUsed: (section) => section < 3 });
+      fixture.faults.isDown = true;
+      moveAll();
+      await drain();
+      expect(unfinishedAt(a)).to.deep.equal([
+        ['move', 3],
+        ['fetch', 3],
+      ]);
+      expect(eventsOf(b, 'handoffFellBack')).to.have.length(3);
+    });
+
+    it('reports the sections that a stop could not release', async () => {
+      await start(3);
+      fixture.successorCount = 0;
+      fixture.failures.set('release', new SeqError('UNAVAILABLE', 'no leader'));
+      await drain();
+      expect(unfinishedAt(a)).to.deep.equal([['release', 3]]);
+    });
+  });
+});
