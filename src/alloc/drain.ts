@@ -16,8 +16,6 @@ import type { RoutingState } from './routing-state.js';
 const STORE_POLL_EVERY_MS = 200;
 /** Time reserved at the end of a drain to seal, save and release the remaining sections. */
 const FINAL_RELEASE_MS = 2_000;
-/** That time if more sections than it suffices for are in use. It is about twice what `npm run scale -- --restart` measures. */
-const FINAL_RELEASE_PER_SECTION_MS = 0.1;
 const POLL_EVERY_MS = 20;
 /** Timeout of one drain request to the store. It outlasts an election. */
 const REQUEST_TIMEOUT_MS = 3_000;
@@ -32,7 +30,7 @@ interface DrainOptions {
   readonly clusterId: () => string | undefined;
   readonly drain: (call: StoreCall) => Promise<Draining>;
   readonly adopt: (assignment: Assignment) => void;
-  /** Stops serving for good. */
+  /** Stops serving for good. Renewals go on, or the arbiter would take the sections before a long release has ended. */
   readonly stopServing: () => void;
   /** Seals an allocator synchronously and keeps its counters for a successor. */
   readonly seal: (allocator: SectionAllocator) => void;
@@ -55,9 +53,7 @@ export class Drain {
   /** Resolves when the drain is complete, or after `withinMs`. */
   async run(withinMs: number): Promise<void> {
     const { clock, stopped, sections, handoffs } = this.#options;
-    const endMs = clock.nowMs() + withinMs;
-    // The reserve shrinks as sections leave, so a handoff that makes progress gets most of the time.
-    const giveUpMs = (): number => endMs - Math.min(Math.max(FINAL_RELEASE_MS, sections.openedCount * FINAL_RELEASE_PER_SECTION_MS), withinMs / 2);
+    const giveUpMs = clock.nowMs() + withinMs - Math.min(FINAL_RELEASE_MS, withinMs / 2);
     const isDone = await Promise.race([this.#drain(giveUpMs), sleep(clock, withinMs, stopped)]);
     if (isDone === true || stopped.aborted) return;
     if (sections.openedCount > 0) this.#reportUnfinished('release', sections.openedCount);
@@ -65,13 +61,13 @@ export class Drain {
   }
 
   /** Returns false if the store has not confirmed the release. */
-  async #drain(giveUpMs: () => number): Promise<boolean> {
+  async #drain(giveUpMs: number): Promise<boolean> {
     const { clock, stopped, sections, routing, stopServing, release, handoffs } = this.#options;
     const { sender } = handoffs;
     const successors = await this.#handOffAll(giveUpMs);
     if (successors === 'some') this.#reportUnfinished('move', sections.openedCount);
     // Incoming counters would otherwise be lost. Their wait ends by itself if none arrive.
-    const installEndMs = Math.max(giveUpMs(), clock.nowMs() + INSTALL_LIMIT_MS);
+    const installEndMs = Math.max(giveUpMs, clock.nowMs() + INSTALL_LIMIT_MS);
     while (handoffs.installingCount > 0 && clock.nowMs() < installEndMs && !stopped.aborted) await sleep(clock, POLL_EVERY_MS, stopped);
     if (stopped.aborted) return true;
     stopServing();
@@ -114,11 +110,11 @@ export class Drain {
   }
 
   /** Waits for the sections to move. Returns whether successors exist, or 'unknown' if the store was unreachable. */
-  async #handOffAll(giveUpMs: () => number): Promise<'some' | 'none' | 'unknown'> {
+  async #handOffAll(giveUpMs: number): Promise<'some' | 'none' | 'unknown'> {
     const { clock, stopped, sections, routing, drain, adopt, observe } = this.#options;
     let successors: 'some' | 'unknown' = 'unknown';
     while (!stopped.aborted) {
-      const leftMs = giveUpMs() - clock.nowMs();
+      const leftMs = giveUpMs - clock.nowMs();
       if (leftMs <= 0) break;
       try {
         // The reply includes sections that were granted before the store recorded the drain.

@@ -400,10 +400,7 @@ export class Ownership {
       clusterId: () => this.#registration?.clusterId,
       drain: (call) => store.drain(this.#caller, call),
       adopt: (assignment) => this.adopt(assignment),
-      stopServing: () => {
-        this.guard.markDraining();
-        this.lease.stop();
-      },
+      stopServing: () => this.guard.markDraining(),
       seal: (allocator) => this.#seal(allocator, { handsOff: true }),
       release: (sealed) => {
         this.#isReleasingAll = true;

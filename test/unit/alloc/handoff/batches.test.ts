@@ -120,6 +120,16 @@ describe('a handoff of many sections', () => {
     expect([a.isUp, nextNumbersAt(b)]).to.deep.equal([false, [2n]]);
   });
 
+  it('keeps renewing its lease while it saves the counters, so that the arbiter does not take the sections', async () => {
+    await start(3);
+    fixture.successorCount = 0;
+    fixture.saveMs = 5_000;
+    void a.node.drain({ withinMs: 20_000 });
+    await fixture.clock.elapse(4_500);
+    expect(fixture.clock.nowMs() - fixture.heardAtMs.get(a.incarnation)!).to.be.at.most(500);
+    expect(fixture.next(a, 0)).to.equal('UNAVAILABLE');
+  });
+
   describe('that does not finish', () => {
     const drain = () => Promise.all([a.node.drain({ withinMs: 4_000 }), fixture.clock.elapse(4_000)]);
 
