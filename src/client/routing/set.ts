@@ -143,8 +143,8 @@ export class SetConnections {
   #connectTo(entry: SetEntry): SetConnection {
     let connection = this.#others.get(entry.name);
     if (connection === undefined) {
-      // An entry of an older release may name a cluster that has since been restored without a lineage.
-      connection = this.#connect(entry.seeds, entry.isConfirmed === true ? entry.clusterId : undefined);
+      connection = this.#connect(entry.seeds, undefined);
+      connection.follow(entry);
       this.#others.set(entry.name, connection);
     }
     return connection;
@@ -168,13 +168,11 @@ export class SetConnections {
     if (sets.version <= this.#map.version) return;
     this.#keySet = keySetOf(sets);
     this.#map = sets;
-    for (const { name, firstUid, seeds, clusterId, isConfirmed = false } of sets.sets) {
+    for (const entry of sets.sets) {
+      const { name, firstUid, seeds, isConfirmed = false } = entry;
       // The configured endpoints stay, and so does their cluster: only a proven successor replaces it.
       if (isConfirmed && firstUid === this.home.cache.table?.geometry.firstUid) this.home.seeds = [...this.#config.endpoints, ...seeds];
-      const connection = this.#others.get(name);
-      if (connection === undefined) continue;
-      connection.seeds = seeds;
-      if (isConfirmed) connection.expect(clusterId);
+      this.#others.get(name)?.follow(entry);
     }
   }
 }
@@ -241,9 +239,13 @@ export class SetConnection {
     this.#seeds = seeds;
   }
 
-  /** Accepts only this cluster and its successors from now on, and drops the connections to any other. */
-  expect(clusterId: string): void {
-    if (this.cache.expect(clusterId)) this.#keepOnly(new Set());
+  /**
+   * Takes the seeds of the set's entry. A confirmed entry also pins its cluster, and drops the connections to any other.
+   * An older entry does not, because its cluster may have been restored without a lineage.
+   */
+  follow(entry: SetEntry): void {
+    this.#seeds = entry.seeds;
+    if (entry.isConfirmed === true && this.cache.expect(entry)) this.#keepOnly(new Set());
   }
 
   get isClosed(): boolean {

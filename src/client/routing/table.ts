@@ -29,6 +29,7 @@ const KEY_BYTES = Buffer.alloc(KEY_BYTES_MAX);
 export class RoutingCache {
   /** `undefined` until the options or a table name the cluster. */
   #clusterId: string | undefined;
+  #founding: Founding | undefined;
   #index: RoutingIndex | undefined;
   /** Whether the cached table is from a cluster that is no longer the expected one. */
   #isReplaced = false;
@@ -49,9 +50,9 @@ export class RoutingCache {
     return this.#clusterId;
   }
 
-  /** The founding that the cached table is from. */
+  /** The founding of the cached table, or the one that the set map names. */
   get founding(): Founding | undefined {
-    return this.#index && identityOf(this.#index.table);
+    return this.#founding;
   }
 
   get table(): RoutingTable | undefined {
@@ -67,10 +68,12 @@ export class RoutingCache {
    * Accepts only this cluster and its successors from now on. Returns false if nothing changes, because the cached table
    * is from one of them.
    */
-  expect(clusterId: string): boolean {
-    const held = this.#index && identityOf(this.#index.table);
-    if (clusterId === this.#clusterId || (held !== undefined && !this.#isReplaced && isSameCluster(clusterId, held))) return false;
+  expect({ clusterId, foundingId }: Founding): boolean {
+    const founding = foundingId === undefined ? undefined : { clusterId, foundingId };
+    const held = this.#index === undefined || this.#isReplaced ? undefined : identityOf(this.#index.table);
+    if (held !== undefined && isSameCluster(clusterId, held) && (founding && foundingMismatch(founding, held)) === undefined) return false;
     this.#clusterId = clusterId;
+    this.#founding = founding ?? this.#founding;
     this.#isReplaced = true;
     return true;
   }
@@ -173,6 +176,7 @@ export class RoutingCache {
     this.#isReplaced = false;
     this.#grid ??= toNumericGeometry(table.geometry);
     this.#clusterId = table.clusterId ?? this.#clusterId;
+    this.#founding = identityOf(table) ?? this.#founding;
     return true;
   }
 

@@ -93,6 +93,18 @@ describe('a client with a set map', () => {
     expect(stranger.lastSeqOf(1_005n)).to.equal(1n);
   });
 
+  it('refuses a set that was founded anew since the map recorded it, even if the client never saw the old one', async () => {
+    const [home, wiped] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
+    wiped.setTable({ ...wiped.table, version: { generation: 2, value: 1 }, foundingId: THIRD });
+    const map = mapOf(1, [
+      [home, OWN],
+      [wiped, OTHER],
+    ]);
+    home.setSets({ ...map, sets: map.sets.map((set) => (set.clusterId === OTHER ? { ...set, foundingId: FOUNDING } : set)) });
+    const error = await (await connect(home)).next(1_005n).catch((thrown: unknown) => thrown);
+    expect(error).to.have.property('message').that.includes('founded anew');
+  });
+
   it('follows a confirmed entry to a cluster that is no successor of the one it knew', async () => {
     const [home, former, next] = [await startSet(0n, OWN), await startSet(1_000n, OTHER, 9), await startSet(1_000n, THIRD, 2)];
     home.setSets(
