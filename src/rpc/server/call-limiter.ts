@@ -36,6 +36,8 @@ export const CALLS_PER_CROWD_MAX = 8_192;
  * all its calls before their requests, and 16 connections may start 100 calls each.
  */
 export const UNFINISHED_MAX = 1_800;
+/** A stream costs more than a unary call, so it must complete its first message before this many more streams open. */
+const NEW_STREAMS_MAX = 256;
 /** How long a request may take to arrive. */
 export const REQUEST_MAX_MS = 10_000;
 const SWEEP_EVERY_MS = 1_000;
@@ -60,6 +62,8 @@ export class CallLimiter {
   readonly audit: Observer<AuditEvent> | undefined;
   /** The calls that are waiting for their request, with their start times, oldest first. */
   readonly #unfinished = new Map<LimitedCall, number>();
+  /** The open streams that were opened last, oldest first. */
+  readonly #newStreams = new Set<LimitedCall>();
   readonly #calls = new OpenCalls();
   readonly #longPolls = new OpenCalls();
   /** `undefined` if no sweep is scheduled. */
@@ -131,7 +135,9 @@ export class CallLimiter {
     }
     this.#unfinished.set(call, call.startedMs);
     this.#stopSweeping ??= this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
-    if (this.#unfinished.size > UNFINISHED_MAX) this.#endOldest(`more than ${UNFINISHED_MAX} calls are waiting for their request`);
+    if (call.isStream) this.#newStreams.add(call);
+    if (this.#newStreams.size > NEW_STREAMS_MAX) this.#endOldest(this.#newStreams, 'too many streams are waiting for their first message');
+    if (this.#unfinished.size > UNFINISHED_MAX) this.#endOldest(this.#unfinished, `more than ${UNFINISHED_MAX} calls are waiting for their request`);
     return true;
   }
 
@@ -173,6 +179,7 @@ export class CallLimiter {
     const peer = call.getConnectionInfo();
     this.#poolOf(call).count(peer, -1);
     this.stats.openCount -= 1;
+    this.#newStreams.delete(call);
     if (this.#unfinished.delete(call)) this.#penalize(peer);
   }
 
@@ -202,14 +209,16 @@ export class CallLimiter {
     const dueMs = this.#clock.nowMs() - REQUEST_MAX_MS;
     for (const startedMs of this.#unfinished.values()) {
       if (startedMs > dueMs) break;
-      this.#endOldest(`the request did not arrive within ${REQUEST_MAX_MS} ms`);
+      this.#endOldest(this.#unfinished, `the request did not arrive within ${REQUEST_MAX_MS} ms`);
     }
     this.#stopSweeping = this.#unfinished.size === 0 ? undefined : this.#clock.after(SWEEP_EVERY_MS, () => this.#sweep());
   }
 
-  #endOldest(reason: string): void {
-    const [oldest] = this.#unfinished.keys();
+  #endOldest(calls: ReadonlySet<LimitedCall> | ReadonlyMap<LimitedCall, number>, reason: string): void {
+    const [oldest] = calls.keys();
     if (oldest === undefined) return;
+    this.#newStreams.delete(oldest);
+    if (!this.#unfinished.has(oldest)) return;
     // A client may open a stream long before it has something to send.
     if (oldest.isIdleStream) this.#unfinished.delete(oldest);
     else this.#endUnfinished(oldest, reason);
@@ -261,7 +270,7 @@ class LimitedCall extends ServerInterceptingCall {
   readonly #stats: MethodStats;
   readonly #clock: Clock;
   readonly #startedMs: number;
-  readonly #isStream: boolean;
+  readonly isStream: boolean;
   /** Whether the `allocId` in the request must name the caller. */
   readonly #isSelfOnly: boolean;
   readonly #reader: MessageReader | undefined;
@@ -287,7 +296,7 @@ class LimitedCall extends ServerInterceptingCall {
     this.#limiter = limiter;
     this.#stats = stats;
     this.#clock = clock;
-    this.#isStream = requestStream;
+    this.isStream = requestStream;
     this.#startedMs = clock.nowMs();
     this.#reader = limiter.readerOf(this);
     if (this.#reader !== undefined) readMessagesWith(call, this.#reader);
@@ -299,7 +308,7 @@ class LimitedCall extends ServerInterceptingCall {
 
   /** Whether this is a stream of requests that holds no part of a message. */
   get isIdleStream(): boolean {
-    return this.#isStream && (this.#reader?.heldBytes ?? 0) === 0;
+    return this.isStream && (this.#reader?.heldBytes ?? 0) === 0;
   }
 
   override start(listener: Listener): void {
@@ -355,7 +364,7 @@ class LimitedCall extends ServerInterceptingCall {
 
   /** A stream's messages may bypass the limiter only if it neither authorizes nor audits their content. */
   #admit(listener: Listener, metadata: Metadata): void {
-    if (this.#isStream && this.#reader !== undefined && !this.#isSelfOnly && this.#audit === undefined) {
+    if (this.isStream && this.#reader !== undefined && !this.#isSelfOnly && this.#audit === undefined) {
       const onFirstMessage = (): void => this.#limiter.onRequest(this);
       offerRawCall(metadata, { stream: http2StreamOf(this.#call), reader: this.#reader, abort: (reason) => this.abort(reason), onFirstMessage });
     }
@@ -429,7 +438,7 @@ class LimitedCall extends ServerInterceptingCall {
     this.#recordOutcome(result.code ?? status.UNKNOWN);
     this.#emitAudit(result);
     // A failed unary call is not penalized. A stream ends with these codes only if its caller violated the protocol.
-    if (this.#isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL)) this.#limiter.onViolation(this);
+    if (this.isStream && (result.code === status.INVALID_ARGUMENT || result.code === status.INTERNAL)) this.#limiter.onViolation(this);
     this.#call.sendStatus(result);
   }
 }

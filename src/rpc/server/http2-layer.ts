@@ -13,10 +13,8 @@ import { timeoutMsOf, UnaryFastPath } from './unary.js';
 export const HEADERS_MAX_BYTES = 16 * 1024;
 /** The penalty for violating HTTP/2 itself, which no real library does. */
 const PROTOCOL_ERROR_FAULTS = 16;
-/** The penalty for a call that is reset before it starts. Ordinary callers do that when a server stalls past their deadline. */
-export const RESET_FAULTS = 1 / 8;
 
-/** Concurrent calls per connection, besides its long polls and streams. Its client queues further calls. */
+/** Concurrent calls per connection, besides its long polls. Its client queues further calls. */
 export const CALLS_PER_CONNECTION_MAX = 100;
 /**
  * This many connections per address start with CALLS_PER_CONNECTION_MAX, and later ones with REDUCED_CALLS_MAX.
@@ -24,8 +22,8 @@ export const CALLS_PER_CONNECTION_MAX = 100;
  */
 export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
 export const REDUCED_CALLS_MAX = 10;
-/** The call limiter admits no more long polls and streams than this on one connection. */
-const LONG_CALLS_MAX = 2 * CALLS_PER_ADDRESS_MAX;
+/** The most that long polls add to the limits of all connections of one address. Any kind of call can use that room. */
+const ADDED_CALLS_MAX = 2 * CALLS_PER_ADDRESS_MAX;
 
 /**
  * Maximum PING and SETTINGS frames per connection in one turn of the event loop. Each is acknowledged in the same turn
@@ -69,8 +67,7 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
     return true;
   };
   const queue = new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: CALLS_TURN_MS });
-  const streaming = services.flatMap(({ definition }) => Object.values(definition)).filter((method) => method.requestStream || method.responseStream);
-  const longPaths = new Set([LONG_POLL_PATH, ...streaming.map(({ path }) => path)]);
+  const addedByAddress = new Map<string, number>();
   for (const http2 of http2ServersOf(server)) {
     // Node enforces this once the client acknowledges it. A client that never does may send 64 KiB, and the
     // AbuseTracker counts the resulting faults.
@@ -79,33 +76,36 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
       const peer = peerOf(session.socket);
       onSession(session);
       unary.opened(session, peer);
-      const isCrowded = listener.countFrom(peer.remoteAddress ?? '') > FULL_CONNECTIONS_PER_ADDRESS_MAX;
-      limitConcurrentCalls(session, { isCrowded, longPaths });
-      watchStreamResets(session, () => listener.penalize(peer, RESET_FAULTS));
+      const from = peer.remoteAddress ?? '';
+      limitConcurrentCalls(session, { from, addedByAddress, isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX });
+      watchStreamResets(session, () => listener.penalize(peer));
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
       watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
     });
-    guardStreams(http2, { clock, queue, tryServe, onStreamReset: (peer) => listener.penalize(peer, RESET_FAULTS) });
+    guardStreams(http2, { clock, queue, tryServe, onStreamReset: (peer) => listener.penalize(peer) });
   }
 }
 
 /**
- * Raises the stream limit of a connection as calls to `longPaths` pile up. A client queues calls above the limit in
- * silence, so its long polls and streams would otherwise block its writes. The limit never falls, because that would
+ * Raises the stream limit of a connection as its long polls pile up. A client queues calls above the limit in
+ * silence, so they would otherwise block its writes. The limit never falls, because that would
  * refuse calls that are already on their way.
  */
 function limitConcurrentCalls(
   session: ServerHttp2Session,
-  { isCrowded, longPaths }: { readonly isCrowded: boolean; readonly longPaths: ReadonlySet<string> },
+  { from, addedByAddress, isCrowded }: { readonly from: string; readonly addedByAddress: Map<string, number>; readonly isCrowded: boolean },
 ): void {
   const base = isCrowded ? REDUCED_CALLS_MAX : CALLS_PER_CONNECTION_MAX;
   let limit = base;
   let longCount = 0;
   let isUnacknowledged = false;
+  const addedCount = (): number => addedByAddress.get(from) ?? 0;
   const raiseIfNeeded = (): void => {
-    const neededCount = Math.min(longCount, LONG_CALLS_MAX);
-    if (isUnacknowledged || session.destroyed || limit - neededCount >= base / 2) return;
-    limit = neededCount + CALLS_PER_CONNECTION_MAX;
+    if (isUnacknowledged || session.destroyed || limit - longCount >= base / 2) return;
+    const moreCount = Math.min(longCount + base - limit, ADDED_CALLS_MAX - addedCount());
+    if (moreCount === 0) return;
+    limit += moreCount;
+    addedByAddress.set(from, addedCount() + moreCount);
     // Node destroys a session that has too many unacknowledged SETTINGS frames.
     isUnacknowledged = true;
     session.settings({ maxConcurrentStreams: limit }, () => {
@@ -114,8 +114,13 @@ function limitConcurrentCalls(
     });
   };
   if (isCrowded) session.settings({ maxConcurrentStreams: limit });
+  session.once('close', () => {
+    const leftCount = addedCount() - (limit - base);
+    if (leftCount > 0) addedByAddress.set(from, leftCount);
+    else addedByAddress.delete(from);
+  });
   session.on('stream', (stream, headers) => {
-    if (!longPaths.has(headers[':path'] ?? '') || isReset(stream)) return;
+    if (headers[':path'] !== LONG_POLL_PATH || isReset(stream)) return;
     longCount += 1;
     stream.once('close', () => (longCount -= 1));
     raiseIfNeeded();

@@ -13,7 +13,7 @@ import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
 import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
 import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-layer.js';
-import { FULL_CONNECTIONS_PER_ADDRESS_MAX, HEADERS_MAX_BYTES, REDUCED_CALLS_MAX, RESET_FAULTS } from '../../../../src/rpc/server/http2-layer.js';
+import { FULL_CONNECTIONS_PER_ADDRESS_MAX, HEADERS_MAX_BYTES, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/http2-layer.js';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
 import { Handlers } from '../../../../src/rpc/server/service.js';
@@ -175,7 +175,6 @@ describe('limiters of a gRPC server', () => {
   for (const { method, count, otherCount } of [
     { method: 'stable', count: CALLS_PER_ADDRESS_MAX, otherCount: 0 },
     { method: 'stable', count: 150, otherCount: FULL_CONNECTIONS_PER_ADDRESS_MAX },
-    { method: 'watch', count: 20, otherCount: FULL_CONNECTIONS_PER_ADDRESS_MAX },
   ] as const) {
     it(`serves a call beside ${count} open ${method} calls on connection ${otherCount + 1} of an address`, async () => {
       for (let opened = 0; opened < otherCount; opened++) await http2();
@@ -389,25 +388,15 @@ describe('limiters of a gRPC server', () => {
     socket.write(frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 201, payload }));
     await until(() => server.stats.calls.openCount === 1 && socket.bytesRead > 0);
     expect(server.stats.calls).to.include({ openCount: 1, refusedCount: 0, unfinishedCount: 0 });
-    socket.destroy();
-    // nghttp2 itself closes a connection after 1,000 resets, so the flood takes several.
-    const perConnection = FAULTS_MAX / RESET_FAULTS / 4;
-    const flood = Array.from({ length: perConnection }, (_, at) => 1 + 2 * at).flatMap((stream) => [
+    const end = cut(socket);
+    const more = Array.from({ length: FAULTS_MAX }, (_, at) => 203 + 2 * at).flatMap((stream) => [
       frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream, payload }),
       frame({ type: TYPES.rstStream, stream, payload: Buffer.from([0, 0, 0, constants.NGHTTP2_CANCEL]) }),
     ]);
-    const open = frame({ type: TYPES.headers, flags: FLAGS.endHeaders, stream: 1 + 2 * perConnection, payload });
+    socket.write(Buffer.concat(more));
+    await end;
     await until(() => server.stats.calls.openCount === 0);
-    // A server that stalls sees such resets from ordinary callers whose deadlines passed.
-    for (let count = 1; count < 4; count++) {
-      (await dial()).write(Buffer.concat([GREETING, ...flood, open]));
-      await until(() => server.stats.calls.openCount === count);
-    }
-    expect(connections().faultyCount).to.equal(0);
-    const last = await dial();
-    last.write(Buffer.concat([GREETING, ...flood]));
-    await cut(last);
-    expect(connections().faultyCount).to.equal(1);
+    expect(connections()).to.include({ openCount: 0, faultyCount: 1 });
   });
 
   it('counts a call out that its caller takes back', async () => {
