@@ -24,6 +24,13 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'waiting.length',
     test: ['alloc/api/exchange-stream.test.ts', 'count as several if they are alone in their frame'],
   }),
+  mutant('frame-behind-ended-waits', {
+    rule: 'fairness: waiting operations never delay other sections',
+    file: 'alloc/api/exchange-stream.ts',
+    from: 'workQueue.enqueue(serveRest, FRAMES_FLOW);',
+    to: 'workQueue.enqueue(serveRest);',
+    test: ['alloc/api/exchange-stream.test.ts', 'do not delay the rest of a long frame'],
+  }),
   mutant('empty-reply-to-an-old-client', {
     rule: 'only a caller that asks for empty replies gets them',
     file: 'alloc/api/exchange-stream.ts',

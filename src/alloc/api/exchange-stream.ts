@@ -29,6 +29,8 @@ export const FRAMES_PENDING_MAX = 64;
  */
 export const COOLDOWN_MS = 50;
 const OPS_PER_COOLDOWN = 256;
+/** Frames continue in a flow of their own, so that their stream does not queue behind thousands of ended waits. */
+const FRAMES_FLOW = 'frames';
 
 /** Totals over all Exchange streams since the process started. */
 export interface ExchangeStats {
@@ -210,13 +212,14 @@ export class ExchangeStream {
     this.#beginPart(state);
     this.#isYielding = true;
     this.#stream.pause();
-    workQueue.enqueue(() => {
+    const serveRest = (): void => {
       this.#isYielding = false;
       if (this.#isClosed) return;
       this.#serve(frame, state, clock.now(), stoppedAt);
       this.#endPart(state);
       this.#resume();
-    });
+    };
+    workQueue.enqueue(serveRest, FRAMES_FLOW);
   }
 
   /** Rejects a frame and pauses reading. Further frames then wait in the caller's connection at no cost to us. */
@@ -246,7 +249,7 @@ export class ExchangeStream {
       await tableWait;
       if (frame.strict || isStrict) confirmed = await this.#confirm(frame, state.context);
       // Many frames wake up together, so each continues in its own turn.
-      await workQueue.yield();
+      await new Promise<void>((resolve) => workQueue.enqueue(resolve, FRAMES_FLOW));
     } finally {
       frames.removePending(frame.opCount);
     }

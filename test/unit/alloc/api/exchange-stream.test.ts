@@ -319,6 +319,22 @@ describe('ExchangeStream', () => {
       expect(only()).to.deep.equal({ id: 1, 0: 1n });
     });
 
+    it('do not delay the rest of a long frame when many of their waits end together', async () => {
+      fixture.store.held.add('raise');
+      for (let id = 2; id < 200; id++) send([{ uid: BigInt(id), count: 200 }], { id });
+      await fixture.clock.settle();
+      let isSent = false;
+      stream.onWritten = () => {
+        if (isSent) return;
+        isSent = true;
+        fixture.clock.defer(() => send([...repeat({ uid: 9_999n }, SLOW_OPS_PER_TURN), { uid: 1_005n }]));
+      };
+      fixture.store.heal();
+      await fixture.clock.elapse(10);
+      expect(stream.replies).to.have.length(200);
+      expect(stream.replies.findLastIndex(({ id }) => id === 1)).to.be.below(10);
+    });
+
     it('get an empty reply at once if they fill their frame, from the first frame that asks for it', async () => {
       fixture.store.held.add('raise');
       send([{ uid: 5n, count: 200 }], { id: 1 });
