@@ -19,7 +19,7 @@ export interface SetEntry {
   readonly isConfirmed?: boolean;
   /** The clusters that served the range before this one, newest first. */
   readonly formerClusterIds?: readonly string[];
-  /** Tells the set from a cluster founded anew under its id (model/identity.ts). Absent if none is known. */
+  /** Tells the set from a cluster founded anew under its id (model/identity.ts). Absent in a confirmed entry if the set has none. */
   readonly foundingId?: string;
 }
 

@@ -186,6 +186,7 @@ export class MemorySeqServer {
   /** Acts as if the write timeout had passed: all numbers are stable, and writes that are still open are late. */
   skipWriteTimeout(): void {
     this.#node.skipWriteTimeout();
+    this.#watchers.wakeAll();
   }
 
   /** Fails delayed calls as if the connection had broken, and frees the port. Idempotent. */

@@ -66,7 +66,7 @@ export class Watchers {
     this.#node = node;
     this.#clock = clock;
     this.#stats = stats;
-    node.executor.onSettled = (counter) => this.#onSettled(counter);
+    node.executor.onSettled = (counter) => this.#wake(this.#byCounter.get(addressOf(counter)));
   }
 
   /** Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
@@ -134,8 +134,12 @@ export class Watchers {
     return (Math.max(0, count - UNSPREAD_WATCHES_MAX) * SPREAD_STEP_MS) % writeTimeoutMs;
   }
 
-  #onSettled(counter: CounterLocation): void {
-    const watchers = this.#byCounter.get(addressOf(counter));
+  /** Checks every watcher in the next turn, instead of at the next sweep. */
+  wakeAll(): void {
+    this.#wake(this.#all);
+  }
+
+  #wake(watchers: Set<Watcher> | undefined): void {
     if (watchers === undefined) return;
     if (this.#due.size === 0) this.#clock.defer(() => this.#checkDue());
     this.#due.add(watchers);

@@ -26,6 +26,8 @@ const SHA_BYTES = 32;
  */
 export class CountersFile implements SavedCounters {
   readonly #folder: string;
+  /** Whether the file is this incarnation's own, and no longer the one that it loaded. */
+  #isSaved = false;
   readonly #owner: AllocId;
   #removing: Promise<string | undefined> | undefined;
 
@@ -35,7 +37,8 @@ export class CountersFile implements SavedCounters {
   }
 
   async save(sealed: readonly SealedCounters[], clusterId: string): Promise<number> {
-    // A pending removal must not delete the new file.
+    // Neither a pending nor a later removal may delete the new file.
+    this.#isSaved = true;
     await this.#removing;
     await mkdir(this.#folder, { recursive: true });
     const path = join(this.#folder, FILE);
@@ -82,6 +85,7 @@ export class CountersFile implements SavedCounters {
   }
 
   remove(): Promise<string | undefined> {
+    if (this.#isSaved) return Promise.resolve(undefined);
     this.#removing = rm(join(this.#folder, FILE), { force: true }).then(
       () => undefined,
       (error: unknown) => `could not remove the obsolete counters file: ${messageOf(error)}`,

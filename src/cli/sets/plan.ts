@@ -142,7 +142,7 @@ function isProven(report: SetReport, entry: SetEntry, entries: readonly SetEntry
 }
 
 function isFoundedAnew({ clusterId, foundingId, lineage }: SetReport, entry: SetEntry): boolean {
-  return entry.foundingId !== undefined && foundingMismatch(entry, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined;
+  return entry.isConfirmed === true && foundingMismatch(entry, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined;
 }
 
 function isSameRange(one: UidRange, other: UidRange): boolean {

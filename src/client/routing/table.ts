@@ -69,11 +69,11 @@ export class RoutingCache {
    * is from one of them.
    */
   expect({ clusterId, foundingId }: Founding): boolean {
-    const founding = foundingId === undefined ? undefined : { clusterId, foundingId };
+    const founding = { clusterId, foundingId };
     const held = this.#index === undefined || this.#isReplaced ? undefined : identityOf(this.#index.table);
-    if (held !== undefined && isSameCluster(clusterId, held) && (founding && foundingMismatch(founding, held)) === undefined) return false;
+    if (held !== undefined && isSameCluster(clusterId, held) && foundingMismatch(founding, held) === undefined) return false;
     this.#clusterId = clusterId;
-    this.#founding = founding ?? this.#founding;
+    this.#founding = founding;
     this.#isReplaced = true;
     return true;
   }
@@ -201,9 +201,11 @@ export class RoutingCache {
     const { founding } = this;
     const found = identityOf(table);
     if (found === undefined) {
-      // A table of release 0.1.0 names no cluster, but no such node belongs to a cluster that has a founding id.
-      if (founding?.foundingId === undefined && table.version.generation >= this.version.generation) return;
-      throw misdirected('cluster', `the node belongs to an older cluster, but this client expects ${expected}`);
+      // A table of release 0.1.0 names no cluster. Beside newer nodes it must have their generation.
+      const held = this.#isReplaced ? undefined : this.table;
+      const ahead = table.version.generation - this.version.generation;
+      if (founding?.foundingId === undefined && (held?.clusterId === undefined ? ahead >= 0 : ahead === 0)) return;
+      throw misdirected('cluster', `the node belongs to another cluster of release 0.1.0, but this client expects ${expected}`);
     }
     if (!isSameCluster(expected, found))
       throw misdirected('cluster', `the node belongs to cluster ${found.clusterId}, but this client expects ${expected}`);
@@ -224,7 +226,7 @@ export class RoutingCache {
 
   /** Returns the name of the node at an address, or `undefined` if the table has none there (a proxy, for example). */
   nameAt(address: string): string | undefined {
-    const { table } = this;
+    const table = this.#isReplaced ? undefined : this.table;
     return table?.allocs.find((alloc) => alloc.address === address)?.id ?? table?.stores.find((store) => store.address === address)?.name;
   }
 

@@ -64,6 +64,8 @@ export class Attempts {
   /** The streams to the AllocSvrs of `#table`, by their index in it and by lane. This spares each call a lookup. */
   #ownerStreams: (OperationStream | undefined)[] = [];
   #table: RoutingTable | undefined;
+  /** Streams to former addresses that still had operations at the last table. */
+  readonly #retired = new Set<OperationStream>();
 
   /** `setsVersion` returns the version of the client's set map, or 0 if it has none. */
   constructor(options: {
@@ -141,9 +143,14 @@ export class Attempts {
 
   /** Resolves once the cache is at least as new as that node's table. */
   getRoute(address: string, options: CallOptions): Promise<void> {
+    const fetch = (isChecked: boolean) => {
+      const request = { routingVersion: this.#versions(isChecked).routingVersion, setsVersion: BigInt(this.#setsVersion()) };
+      return this.#callPatiently(options, (given) => this.#pool.to(address).call(RouteService.getRoute, request, given));
+    };
     return this.#callUnary(address, async () => {
-      const request = { routingVersion: this.#versions(true).routingVersion, setsVersion: BigInt(this.#setsVersion()) };
-      const reply = await this.#callPatiently(options, (given) => this.#pool.to(address).call(RouteService.getRoute, request, given));
+      let reply = await fetch(true);
+      // Only a whole table shows whose set map this is.
+      if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined) reply = await fetch(false);
       if (reply.routing !== undefined || reply.routingDelta !== undefined) this.#validator.applyRouting(reply);
       else if (this.#cache.table === undefined) throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
       // AFTER the table, which may show that the node belongs to another cluster.
@@ -153,10 +160,15 @@ export class Attempts {
 
   /** Retires the streams to all other addresses. */
   keepOnly(inUse: ReadonlySet<string>): void {
+    this.#ownerStreams = [];
+    for (const stream of this.#retired) if (stream.isIdle) this.#retired.delete(stream);
     for (const [address, lanes] of this.#streams) {
       if (inUse.has(address)) continue;
       this.#streams.delete(address);
-      for (const stream of lanes) stream?.retire();
+      for (const stream of lanes) {
+        stream?.retire();
+        if (stream?.isIdle === false) this.#retired.add(stream);
+      }
     }
   }
 
@@ -165,7 +177,7 @@ export class Attempts {
   }
 
   close(error: SeqError): void {
-    for (const lanes of this.#streams.values()) for (const stream of lanes) stream?.close(error);
+    for (const lanes of [...this.#streams.values(), this.#retired]) for (const stream of lanes) stream?.close(error);
   }
 
   #streamToAlloc(alloc: number, lane: number): OperationStream | undefined {

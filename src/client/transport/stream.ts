@@ -140,7 +140,12 @@ export class OperationStream {
   /** Closes the stream once its remaining operations are answered. No further operations may be sent. */
   retire(): void {
     this.#isRetired = true;
-    if (this.#frames.size === 0 && !this.isWaiting) this.#release();
+    if (this.isIdle) this.#release();
+  }
+
+  /** Whether no operation is queued or unanswered. */
+  get isIdle(): boolean {
+    return this.#frames.size === 0 && !this.isWaiting;
   }
 
   /** Fails all operations. The error is definite for queued operations and indefinite for those already sent. */

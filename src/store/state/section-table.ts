@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model/ids.js';
+import { type AllocId, type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model/ids.js';
 import { type Handoff, isSameHandoff } from '../../model/window.js';
 import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
 import type { Caller } from './command.js';
@@ -95,12 +95,17 @@ export class SectionTable {
     this.#valueBoundaries.filled(firstSection, end);
     if (isRaise) return;
     this.#placementBoundaries.filled(firstSection, end);
+    this.#markChanged(range, versionValue);
+  }
+
+  #markChanged({ firstSection, sectionCount }: RangeBounds, versionValue: number): void {
+    const end = firstSection + sectionCount;
     this.#changedAt.fill(versionValue, Math.floor(firstSection / SECTIONS_PER_WINDOW_BLOCK), Math.ceil(end / SECTIONS_PER_WINDOW_BLOCK));
   }
 
-  /** Counts every block as changed after the given routing version. */
-  markAllChanged(versionValue: number): void {
-    this.#changedAt.fill(versionValue);
+  /** Counts the blocks whose windows name this AllocSvr's address as changed after the given routing version. */
+  markHandoffsFrom(id: AllocId, versionValue: number): void {
+    for (const range of this.ranges()) if (range.value.handoff?.from === id) this.#markChanged(range, versionValue);
   }
 
   /** The window blocks that may differ from those of the given routing version, in order. 0 selects all. */

@@ -226,12 +226,13 @@ export class StoreState {
 
   setAlloc(alloc: Alloc): void {
     // Windows carry the address of the AllocSvr that has their counters.
-    if (this.#allocs.get(alloc.id)?.address !== alloc.address) this.#sections.markAllChanged(this.version.value);
+    if (this.#allocs.get(alloc.id)?.address !== alloc.address) this.#sections.markHandoffsFrom(alloc.id, this.version.value);
     this.#allocs.set(alloc.id, alloc);
     this.#touched.add(`alloc/${alloc.id}`);
   }
 
   removeAlloc(id: AllocId): void {
+    this.#sections.markHandoffsFrom(id, this.version.value);
     this.#allocs.delete(id);
     this.#touched.add(`alloc/${id}`);
   }

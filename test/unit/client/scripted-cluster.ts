@@ -2,7 +2,14 @@ import { EventEmitter } from 'node:events';
 import { SeqClient, type SeqClientOptions, SeqError } from '../../../src/client/client.js';
 import type { RoutingTable } from '../../../src/model/routing.js';
 import { tableToWire } from '../../../src/rpc/codec/model.js';
-import type { OpsFrame, WatchCountersRequest, WatchCountersResponse, WatchedCounter, WatchEvent } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import type {
+  GetRouteRequest,
+  OpsFrame,
+  WatchCountersRequest,
+  WatchCountersResponse,
+  WatchedCounter,
+  WatchEvent,
+} from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { Transport } from '../../../src/rpc/transport.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -34,6 +41,8 @@ export class ScriptedCluster {
   readonly ops: SeenOp[] = [];
   readonly watches: FakeWatch[] = [];
   table: RoutingTable = tableOf(1, ['a:1']);
+  /** Answers GetRoute. */
+  route: (request: GetRouteRequest) => object = () => ({ routing: tableToWire(this.table) });
   routeCount = 0;
   isDown = false;
   hasWatch = true;
@@ -46,7 +55,7 @@ export class ScriptedCluster {
 
   constructor(options: Partial<SeqClientOptions> = {}) {
     const channel = ({ address }: { address: string }) => ({
-      call: () => this.#getRoute(),
+      call: (_method: unknown, request: GetRouteRequest) => this.#getRoute(request),
       duplexStream: ({ path }: { path: string }) => (path.endsWith('Watch') ? this.#watch(address) : this.#exchange(address)),
       errorOf: (error: unknown) => error,
       unanswered: () => undefined,
@@ -73,9 +82,9 @@ export class ScriptedCluster {
     return Promise.race([outcome, Promise.resolve('pending')]);
   }
 
-  #getRoute(): Promise<object> {
+  #getRoute(request: GetRouteRequest): Promise<object> {
     this.routeCount += 1;
-    return this.isDown ? Promise.reject(new SeqError('UNAVAILABLE', 'connect ECONNREFUSED')) : Promise.resolve({ routing: tableToWire(this.table) });
+    return this.isDown ? Promise.reject(new SeqError('UNAVAILABLE', 'connect ECONNREFUSED')) : Promise.resolve(this.route(request));
   }
 
   #watch(address: string): FakeWatch {

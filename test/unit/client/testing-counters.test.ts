@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import { expect } from 'chai';
 import { systemClock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
@@ -5,6 +6,7 @@ import { MemorySeqServer } from '../../../src/client/testing.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService as Service, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { expectIdle } from '../idle.js';
+import { VirtualClock } from '../virtual-clock.js';
 
 describe('counters on a MemorySeqServer', () => {
   let server: MemorySeqServer;
@@ -70,6 +72,24 @@ describe('counters on a MemorySeqServer', () => {
     expect([await counter.next(), await counter.stable({ after: 0 })]).to.deep.equal([1n, 0n]);
     expect(await counter.write((seq) => seq === 2n && server.skipWriteTimeout())).to.equal(3n);
     expect(await counter.stable({ after: 0 })).to.equal(3n);
+  });
+
+  it('wakes a waiting reader with a skip, although its own clock stands still', async () => {
+    const clock = new VirtualClock();
+    const still = await MemorySeqServer.start({ clock });
+    const reader = await SeqClient.connect({ endpoints: [still.address] });
+    try {
+      await reader.next(1);
+      const range = reader.uid(1).follow(0n).next();
+      while (clock.timerCount < 2) await setImmediate();
+      await reader.current(1);
+      still.skipWriteTimeout();
+      while ((await Promise.race([range, setImmediate()])) === undefined) await clock.elapse(0);
+      expect((await range).value).to.deep.equal({ after: 0n, upTo: 1n });
+    } finally {
+      await reader.close();
+      await still.close();
+    }
   });
 
   it('repeats a reservation, without time once it is settled', async () => {

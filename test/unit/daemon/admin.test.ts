@@ -283,9 +283,10 @@ describe('a node with an admin port', function () {
           expect(name.endsWith('_total'), name).to.equal(type === 'counter');
           if (!name.startsWith('seqsvr_')) continue;
           const labels = [...samples.keys()].flatMap((sample) => [...sample.matchAll(/(\w+)="/g)].map(([, label]) => label));
-          expect(['version', 'node', 'reason', 'result', 'outcome', 'state', 'kind', 'method', 'code', 'peer', 'le'], name).to.include.members([
-            ...new Set(labels),
-          ]);
+          expect(
+            ['version', 'node', 'reason', 'result', 'outcome', 'state', 'kind', 'method', 'code', 'peer', 'stage', 'le'],
+            name,
+          ).to.include.members([...new Set(labels)]);
         }
       }
     });

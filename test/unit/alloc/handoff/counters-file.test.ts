@@ -83,14 +83,16 @@ describe('CountersFile', () => {
     await file.save(all.slice(1), CLUSTER);
     expect(await load()).to.have.length(1);
     expect(readdirSync(folder)).to.deep.equal(['counters']);
-    expect([await file.remove(), await file.remove()]).to.deep.equal([undefined, undefined]);
+    const next = new CountersFile(folder, 'a' as AllocId);
+    expect([await next.remove(), await next.remove()]).to.deep.equal([undefined, undefined]);
     expect(readdirSync(folder)).to.deep.equal([]);
   });
 
-  it('is not taken away by a removal that began before it', async () => {
-    await file.save(all, CLUSTER);
+  it('is not taken away by a removal that began before it, or by a late one for the file that it replaced', async () => {
+    await new CountersFile(folder, 'a' as AllocId).save(all, CLUSTER);
     void file.remove();
     await file.save(all, CLUSTER);
+    await file.remove();
     expect(await load()).to.have.length(2);
   });
 

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SeqClient } from '../../../../src/client/client.js';
 import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
-import { tableToWire } from '../../../../src/rpc/codec/model.js';
+import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
 import { SkippingClock } from '../../skipping-clock.js';
 import { ScriptedCluster } from '../scripted-cluster.js';
 import { tableOf } from '../tables.js';
@@ -36,6 +36,40 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
       expect(cluster.client.status().routingVersion).to.deep.equal(own.version);
     });
   }
+
+  for (const [generation, expected] of [
+    [7, 1n],
+    [99, 5_001n],
+  ] as const) {
+    it(`${expected === 1n ? 'accepts' : 'refuses'} a node of 0.1.0 in generation ${generation}, if its upgraded cluster is in generation 7`, async () => {
+      cluster.table = { ...own, foundingId: undefined };
+      cluster.script = [
+        { seq: 1n, epoch: 5n, routing: tableOf(5, ['a:1'], generation) },
+        { seq: 5_001n, epoch: 5n },
+      ];
+      expect(await cluster.after(cluster.client.next(7), 1_000)).to.equal(expected);
+    });
+  }
+
+  it('takes no set map that arrives without the table of its own cluster', async () => {
+    cluster.script = [{ seq: 1n, epoch: 5n }];
+    await cluster.after(cluster.client.next(7), 100);
+    const sets = setMapToWire({ version: 9, home: 'x', sets: [{ name: 'x', firstUid: 500n, lastUid: 599n, seeds: ['x:1'], clusterId: OTHER }] });
+    cluster.route = ({ routingVersion }) => ({ sets, routing: routingVersion === undefined ? tableToWire(tableOf(1, ['a:1'], 1)) : undefined });
+    expect(await cluster.after(cluster.client.next(555), 1_000)).to.include({ code: 'INVALID_ARGUMENT' });
+    expect(cluster.client.status().sets.map(({ name }) => name)).to.not.include('x');
+  });
+
+  it('fails a call at once when it is closed, although the address of that call has left the table', async () => {
+    cluster.table = { ...own, ...tableOf(5, ['b:1', 'a:1']) };
+    cluster.script = ['lost', { seq: 1n, epoch: 6n, routing: { ...own, ...tableOf(6, ['a:1', 'a:1']) } }];
+    const lost = cluster.client.next(7).catch((error: unknown) => error);
+    await cluster.clock.elapse(100);
+    expect(await cluster.after(cluster.client.next(107), 100)).to.equal(1n);
+    void cluster.client.close();
+    expect(await cluster.after(lost)).to.include({ code: 'CLOSED' });
+    await cluster.clock.elapse(2_000);
+  });
 
   it('asks for the whole table until the node has sent it, and again on a new stream', async () => {
     cluster.script = [{ seq: 1n, epoch: 5n, routing: own }, { seq: 2n, epoch: 5n }, 'lost', { seq: 4n, epoch: 5n, routing: own }];
@@ -93,17 +127,18 @@ describe('a client with a set map', () => {
     expect(stranger.lastSeqOf(1_005n)).to.equal(1n);
   });
 
-  it('refuses a set that was founded anew since the map recorded it, even if the client never saw the old one', async () => {
-    const [home, wiped] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
-    wiped.setTable({ ...wiped.table, version: { generation: 2, value: 1 }, foundingId: THIRD });
-    const map = mapOf(1, [
-      [home, OWN],
-      [wiped, OTHER],
-    ]);
-    home.setSets({ ...map, sets: map.sets.map((set) => (set.clusterId === OTHER ? { ...set, foundingId: FOUNDING } : set)) });
-    const error = await (await connect(home)).next(1_005n).catch((thrown: unknown) => thrown);
-    expect(error).to.have.property('message').that.includes('founded anew');
-  });
+  for (const foundingId of [FOUNDING, undefined])
+    it(`refuses a set that was founded anew since the map recorded ${foundingId ? 'its' : 'that it has no'} founding id`, async () => {
+      const [home, wiped] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
+      wiped.setTable({ ...wiped.table, version: { generation: 2, value: 1 }, foundingId: THIRD });
+      const map = mapOf(1, [
+        [home, OWN],
+        [wiped, OTHER],
+      ]);
+      home.setSets({ ...map, sets: map.sets.map((set) => (set.clusterId === OTHER ? { ...set, ...(foundingId && { foundingId }) } : set)) });
+      const error = await (await connect(home)).next(1_005n).catch((thrown: unknown) => thrown);
+      expect(error).to.have.property('message').that.includes('founded anew');
+    });
 
   it('follows a confirmed entry to a cluster that is no successor of the one it knew', async () => {
     const [home, former, next] = [await startSet(0n, OWN), await startSet(1_000n, OTHER, 9), await startSet(1_000n, THIRD, 2)];

@@ -10,6 +10,7 @@ import type { Assignment } from '../../../../src/store/client/types.js';
 import type { Caller } from '../../../../src/store/state/command.js';
 import { Replica } from '../../../../src/store/state/replica.js';
 import { ScaledSet } from '../../../scale/set.js';
+import { run } from '../fixture.js';
 
 const SECTION_COUNT = 5_000;
 
@@ -100,6 +101,12 @@ describe('AssignmentCache', () => {
     await refresh();
     set.apply({ type: 'register', ...a, address: 'elsewhere:1', zone: '' });
     expectCurrent(await refresh());
+  });
+
+  it('reloads nothing when another AllocSvr registers', async () => {
+    await refresh();
+    set.apply({ type: 'register', ...run('a9'), address: 'a9:1', zone: '' });
+    expect(replyTo(cache.query).page?.blocks).to.deep.equal([]);
   });
 
   it('misses no change that a store made before it loaded its state', async () => {
