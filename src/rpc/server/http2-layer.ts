@@ -23,7 +23,9 @@ export const CALLS_PER_CONNECTION_MAX = 100;
 export const FULL_CONNECTIONS_PER_ADDRESS_MAX = 16;
 export const REDUCED_CALLS_MAX = 10;
 /** The most that long polls add to the limits of all connections of one address. Any kind of call can use that room. */
-const ADDED_CALLS_MAX = 2 * CALLS_PER_ADDRESS_MAX;
+export const ADDED_CALLS_MAX = 2 * CALLS_PER_ADDRESS_MAX;
+/** A connection gives back the added room that its long polls have not needed for this long. */
+export const ADDED_CALLS_REVIEW_MS = 1_000;
 
 /**
  * Maximum PING and SETTINGS frames per connection in one turn of the event loop. Each is acknowledged in the same turn
@@ -77,7 +79,7 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
       onSession(session);
       unary.opened(session, peer);
       const from = peer.remoteAddress ?? '';
-      limitConcurrentCalls(session, { from, addedByAddress, isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX });
+      limitConcurrentCalls(session, { clock, from, addedByAddress, isCrowded: listener.countFrom(from) > FULL_CONNECTIONS_PER_ADDRESS_MAX });
       watchStreamResets(session, () => listener.penalize(peer));
       watchProtocolErrors(session, () => listener.penalize(peer, PROTOCOL_ERROR_FAULTS));
       watchControlFrames(session, clock, () => listener.penalize(peer, FAULTS_MAX));
@@ -86,42 +88,65 @@ export function installHttp2Layer(server: Server, { clock, services, limiter, re
   }
 }
 
+export interface CallLimitOptions {
+  readonly clock: Pick<Clock, 'after'>;
+  readonly from: string;
+  /** The room that long polls have added to the connections of each address. */
+  readonly addedByAddress: Map<string, number>;
+  readonly isCrowded: boolean;
+}
+
 /**
  * Raises the stream limit of a connection as its long polls pile up. A client queues calls above the limit in
- * silence, so they would otherwise block its writes. The limit never falls, because that would
- * refuse calls that are already on their way.
+ * silence, so they would otherwise block its writes. The limit falls only after a delay, because a client usually polls
+ * again at once, and calls that cross a lower limit are refused and must be retried (RFC 9113, 8.7).
  */
-function limitConcurrentCalls(
-  session: ServerHttp2Session,
-  { from, addedByAddress, isCrowded }: { readonly from: string; readonly addedByAddress: Map<string, number>; readonly isCrowded: boolean },
-): void {
+export function limitConcurrentCalls(session: ServerHttp2Session, { clock, from, addedByAddress, isCrowded }: CallLimitOptions): void {
   const base = isCrowded ? REDUCED_CALLS_MAX : CALLS_PER_CONNECTION_MAX;
   let limit = base;
   let longCount = 0;
+  /** The highest `longCount` since the last review. */
+  let peakCount = 0;
   let isUnacknowledged = false;
+  let cancelReview: (() => void) | undefined;
   const addedCount = (): number => addedByAddress.get(from) ?? 0;
-  const raiseIfNeeded = (): void => {
-    if (isUnacknowledged || session.destroyed || limit - longCount >= base / 2) return;
-    const moreCount = Math.min(longCount + base - limit, ADDED_CALLS_MAX - addedCount());
-    if (moreCount === 0) return;
-    limit += moreCount;
-    addedByAddress.set(from, addedCount() + moreCount);
+  const account = (newLimit: number): void => {
+    const count = addedCount() + newLimit - limit;
+    if (count > 0) addedByAddress.set(from, count);
+    else addedByAddress.delete(from);
+    limit = newLimit;
+  };
+  const setLimit = (newLimit: number): void => {
     // Node destroys a session that has too many unacknowledged SETTINGS frames.
+    if (isUnacknowledged || session.destroyed || newLimit === limit) return;
+    account(newLimit);
     isUnacknowledged = true;
     session.settings({ maxConcurrentStreams: limit }, () => {
       isUnacknowledged = false;
       raiseIfNeeded();
     });
   };
+  const raiseIfNeeded = (): void => {
+    if (session.destroyed || limit - longCount >= base / 2) return;
+    // If the address has no room left, the review tries again.
+    cancelReview ??= clock.after(ADDED_CALLS_REVIEW_MS, review);
+    setLimit(Math.min(base + longCount, limit + ADDED_CALLS_MAX - addedCount()));
+  };
+  const review = (): void => {
+    setLimit(Math.min(limit, base + peakCount));
+    peakCount = longCount;
+    cancelReview = limit > base ? clock.after(ADDED_CALLS_REVIEW_MS, review) : undefined;
+    raiseIfNeeded();
+  };
   if (isCrowded) session.settings({ maxConcurrentStreams: limit });
   session.once('close', () => {
-    const leftCount = addedCount() - (limit - base);
-    if (leftCount > 0) addedByAddress.set(from, leftCount);
-    else addedByAddress.delete(from);
+    cancelReview?.();
+    account(base);
   });
   session.on('stream', (stream, headers) => {
     if (headers[':path'] !== LONG_POLL_PATH || isReset(stream)) return;
     longCount += 1;
+    peakCount = Math.max(peakCount, longCount);
     stream.once('close', () => (longCount -= 1));
     raiseIfNeeded();
   });

@@ -1,7 +1,9 @@
 import { EventEmitter } from 'node:events';
-import { constants, type Http2Server } from 'node:http2';
+import { constants, type Http2Server, type ServerHttp2Session } from 'node:http2';
 import { expect } from 'chai';
 import { FairQueue } from '../../../../src/base/scheduler.js';
+import { LONG_POLL_PATH } from '../../../../src/rpc/server/call-limiter.js';
+import { ADDED_CALLS_MAX, ADDED_CALLS_REVIEW_MS, CALLS_PER_CONNECTION_MAX, limitConcurrentCalls } from '../../../../src/rpc/server/http2-layer.js';
 import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.js';
 import { VirtualClock } from '../../virtual-clock.js';
 
@@ -22,6 +24,48 @@ class FakeCall extends EventEmitter {
     this.code = code;
   }
 }
+
+/** A connection whose client acknowledges each limit at once and keeps to it. */
+class FakeSession extends EventEmitter {
+  readonly destroyed = false;
+  readonly polls: FakeCall[] = [];
+  limit = CALLS_PER_CONNECTION_MAX;
+
+  settings({ maxConcurrentStreams }: { readonly maxConcurrentStreams: number }, onAcknowledged: () => void): void {
+    this.limit = maxConcurrentStreams;
+    onAcknowledged();
+  }
+
+  pollUntilFull(): void {
+    while (this.polls.length < this.limit) {
+      const poll = new FakeCall();
+      this.polls.push(poll);
+      this.emit('stream', poll, { ':path': LONG_POLL_PATH });
+    }
+  }
+}
+
+describe('limitConcurrentCalls', () => {
+  it('passes the room of ended long polls to another connection of the address', () => {
+    const clock = new VirtualClock();
+    const addedByAddress = new Map<string, number>();
+    const [first, second] = [new FakeSession(), new FakeSession()];
+    for (const session of [first, second]) {
+      limitConcurrentCalls(session as unknown as ServerHttp2Session, { clock, from: '10.0.0.1', addedByAddress, isCrowded: false });
+      session.pollUntilFull();
+    }
+    const addedAfterReview = (): number[] => {
+      clock.advance(ADDED_CALLS_REVIEW_MS);
+      return [first, second].map(({ limit }) => limit - CALLS_PER_CONNECTION_MAX);
+    };
+    expect(addedAfterReview()).to.deep.equal([ADDED_CALLS_MAX, 0]);
+    for (const poll of first.polls.splice(1)) poll.emit('close');
+    expect(addedAfterReview(), 'the client may poll again').to.deep.equal([ADDED_CALLS_MAX, 0]);
+    expect(addedAfterReview()).to.deep.equal([1, second.polls.length]);
+    for (const session of [first, second]) session.emit('close');
+    expect([addedByAddress.size, clock.timerCount]).to.deep.equal([0, 0]);
+  });
+});
 
 describe('guardStreams', () => {
   /** What it takes to begin one, in ms. */

@@ -12,7 +12,12 @@ import { FAULT_DECAY_PER_SECOND, FAULTS_MAX } from '../../../../src/rpc/server/a
 import { CALLS_PER_ADDRESS_MAX, REQUEST_MAX_MS, UNFINISHED_MAX } from '../../../../src/rpc/server/call-limiter.js';
 import { EXPIRY_CHECK_EVERY_MS, MAX_CONNECTION_AGE_MS } from '../../../../src/rpc/server/connection-age.js';
 import { PREFACE_TIMEOUT_MS } from '../../../../src/rpc/server/preface.js';
-import { CONTROL_FRAMES_PER_TURN_MAX, HEADER_FIELDS_MAX } from '../../../../src/rpc/server/http2-layer.js';
+import {
+  ADDED_CALLS_REVIEW_MS,
+  CALLS_PER_CONNECTION_MAX,
+  CONTROL_FRAMES_PER_TURN_MAX,
+  HEADER_FIELDS_MAX,
+} from '../../../../src/rpc/server/http2-layer.js';
 import { FULL_CONNECTIONS_PER_ADDRESS_MAX, HEADERS_MAX_BYTES, REDUCED_CALLS_MAX } from '../../../../src/rpc/server/http2-layer.js';
 import { RECEIVE_BUDGET_BYTES } from '../../../../src/rpc/message-reader.js';
 import { GrpcServer } from '../../../../src/rpc/server/server.js';
@@ -225,6 +230,21 @@ describe('limiters of a gRPC server', () => {
     clock.advance(REQUEST_MAX_MS + 2_000);
     expect(await statusOf(half)).to.equal(RESOURCE_EXHAUSTED);
     expect(server.stats.calls.unfinishedCount).to.equal(1);
+  });
+
+  it('lowers the limit of a connection after its long polls have ended, and raises it again', async () => {
+    const session = await http2();
+    for (let round = 0; round < 2; round++) {
+      const polls = Array.from({ length: 2 * CALLS_PER_CONNECTION_MAX }, () => halfCall(session, SeqServiceService.stable.path).end(Buffer.alloc(5)));
+      await until(() => server.stats.calls.openCount === polls.length && server.underWay['unfinishedRequests'] === 0);
+      for (const poll of polls) poll.close(constants.NGHTTP2_CANCEL);
+      await until(() => server.stats.calls.openCount === 0);
+      await until(() => {
+        clock.advance(ADDED_CALLS_REVIEW_MS);
+        return session.remoteSettings.maxConcurrentStreams === CALLS_PER_CONNECTION_MAX;
+      });
+    }
+    expect(countedOf('Stable').startedCount).to.equal(4 * CALLS_PER_CONNECTION_MAX);
   });
 
   it('serves a burst in which the headers of all calls arrive before their requests', async () => {
