@@ -86,7 +86,11 @@ export class HttpGateway {
     const server = createHttpServer(limits)
       .on('connection', (socket: Socket) => this.#connections.register(socket))
       .on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => this.#onClientError(error, socket));
-    this.#listener = new Http1Listener({ ...options, limits }, server, (request, response) => void this.#handle(request, response));
+    this.#listener = new Http1Listener(
+      { ...options, limits, awaitsRequests: true },
+      server,
+      (request, response) => void this.#handle(request, response),
+    );
     this.#connections = new Connections(limits, options.clock, this.#listener);
   }
 

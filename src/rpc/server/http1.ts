@@ -4,12 +4,20 @@ import { Listener, type PortOptions, type Served } from './listener.js';
 
 type Handle = (request: IncomingMessage, response: ServerResponse) => void;
 
+interface Http1Options extends PortOptions {
+  /**
+   * If true, close() also waits for new connections and for requests that have partly arrived. The handler must then
+   * answer with `connection: close`.
+   */
+  readonly awaitsRequests?: boolean;
+}
+
 /** An HTTP/1.1 port. A caller without a certificate may connect, so that it can present a token or receive a 401. */
 export class Http1Listener extends Listener {
   readonly #server: Server;
 
   /** `server` parses the requests and never listens itself. `handle` receives them, whatever their Expect header. */
-  constructor(options: PortOptions, server: Server, handle: Handle) {
+  constructor(options: Http1Options, server: Server, handle: Handle) {
     const connections = new WeakMap<Socket, Http1Connection>();
     const accept = (socket: Socket, onRequest: () => void): Served => {
       const connection = new Http1Connection(socket, onRequest);
@@ -17,7 +25,11 @@ export class Http1Listener extends Listener {
       server.emit('connection', socket);
       return connection;
     };
-    super({ ...options, security: options.security && { ...options.security, isCertificateRequired: false } }, { alpn: ['http/1.1'], accept });
+    const closeIdle = options.awaitsRequests === true ? () => server.closeIdleConnections() : undefined;
+    super(
+      { ...options, security: options.security && { ...options.security, isCertificateRequired: false } },
+      { alpn: ['http/1.1'], accept, closeIdle },
+    );
     this.#server = server;
     // Node silently drops headers above its limit on their count, even content-length. Their total size is still limited.
     server.maxHeadersCount = 0;

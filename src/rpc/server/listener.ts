@@ -50,6 +50,8 @@ export interface Protocol {
   screen?(socket: Socket, admit: () => void): void;
   /** Serves a connection, after its TLS handshake if there is one. Calls `onRequest` no later than at its first request. */
   accept(socket: Socket, onRequest: () => void): Served;
+  /** If present, a closing listener calls this instead of draining each connection. The others have `drainMs` to end. */
+  readonly closeIdle?: (() => void) | undefined;
 }
 
 /** A connection that a protocol serves. */
@@ -141,7 +143,8 @@ export class Listener {
   async close(): Promise<void> {
     const closed = new Promise<void>((resolve) => this.#stopAccepting(resolve));
     const cancel = this.#options.clock.after(this.#limits.drainMs, () => this.cut());
-    for (const connection of this.#connections()) drain(connection, 'closing');
+    if (this.#protocol.closeIdle !== undefined) this.#protocol.closeIdle();
+    else for (const connection of this.#connections()) drain(connection, 'closing');
     await closed;
     cancel();
   }

@@ -200,6 +200,8 @@ for (const port of PORTS) {
       expect(await idle.call()).to.equal(true);
       const { answered, finish } = await slowCall(await caller());
       const closed = server.close();
+      work = () => Promise.resolve();
+      if (port.awaitsRequests) expect(await callerOn(silent).call()).to.equal(true);
       await Promise.all([closeOf(silent), idle.closed]);
       finish();
       expect(await answered).to.equal(true);
@@ -207,6 +209,35 @@ for (const port of PORTS) {
       expect(clock.timerCount).to.equal(0);
       await start({ address: server.address });
     });
+
+    if (port.awaitsRequests) {
+      it('answers a request whose headers are incomplete when it closes', async () => {
+        await start();
+        const partial = await dial();
+        let received = '';
+        partial.on('data', (chunk: Buffer) => (received += chunk.toString()));
+        const request = 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n';
+        partial.write(`${request}\r\n${request}`);
+        await once(partial, 'data');
+        const closed = server.close();
+        partial.write('\r\n');
+        await Promise.all([closed, closeOf(partial)]);
+        expect(received.match(/HTTP\/1\.1 200/g)).to.have.length(2);
+      });
+
+      it('lets a TLS handshake finish when it closes, but only within the drain', async () => {
+        await startWithTls({ limits: { drainMs: GRACE_MS } });
+        const certificate = await leaf({ role: port.role, name: 'caller' });
+        const [early, silent] = [await dial(), (await dial()).resume()];
+        // Connections are accepted in order, so this call proves that the others were.
+        expect(await (await tlsCaller()).call()).to.equal(true);
+        const closed = server.close();
+        const socket = connectTls({ socket: early, host: LOCAL, ca: ca.cert, ...certificate }).on('error', () => undefined);
+        expect(await callerOn(socket).call()).to.equal(true);
+        clock.advance(GRACE_MS);
+        await Promise.all([closed, closeOf(silent)]);
+      });
+    }
 
     it('destroys a connection that outlasts the drain', async () => {
       await start({ limits: { drainMs: GRACE_MS } });

@@ -20,6 +20,8 @@ export interface Port {
   readonly alpn: string;
   /** A role that may send the request. */
   readonly role: Role;
+  /** Whether a closing server waits for the first request of a connection. */
+  readonly awaitsRequests?: true;
   /** Starts a server that answers each request once `work` has resolved. */
   start(options: Options, work: () => Promise<void>): Promise<{ readonly address: string; close(): Promise<void> }>;
   /** Returns a function that sends one request on the socket, and resolves to whether it succeeded. */
@@ -54,6 +56,7 @@ export const PORTS: readonly Port[] = [
     name: 'the HTTP gateway',
     alpn: 'http/1.1',
     role: 'client',
+    awaitsRequests: true,
     async start(options, work) {
       const gateway = await HttpGateway.start({ ...options, observe: () => undefined, onBug });
       const current = () => work().then(() => ({ seq: 0n, exact: true }));
