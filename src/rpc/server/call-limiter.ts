@@ -306,9 +306,9 @@ class LimitedCall extends ServerInterceptingCall {
     return this.#startedMs;
   }
 
-  /** Whether this is a stream of requests that holds no part of a message. */
+  /** Whether this is a stream of requests that holds no part of a message. Without our reader, that is unknown. */
   get isIdleStream(): boolean {
-    return this.isStream && (this.#reader?.heldBytes ?? 0) === 0;
+    return this.isStream && this.#reader?.heldBytes === 0;
   }
 
   override start(listener: Listener): void {

@@ -18,6 +18,7 @@ export const GRPC_TESTED = '1.14.7';
 /** Explains to operators what is lost if the internals of grpc-js differ from those of GRPC_TESTED. */
 export const FALLBACK_LIMITATIONS =
   'unary calls and frames cost more CPU time; compressed requests are accepted; a deadline of more than 24 days expires immediately; connections close without GOAWAY when a certificate expires; ' +
+  'a stream must send its first message within 10 s; ' +
   "no limits on headers (beyond Node's own), on the total size of incomplete messages, on immediately reset calls, or on PING and SETTINGS frames";
 
 /** The private members of a grpc-js server that have no public equivalent. */

@@ -78,6 +78,15 @@ describe('CallLimiter', () => {
     limiter.close();
   });
 
+  it('ends a stream without a whole first message if the internals of grpc-js are unavailable', async () => {
+    const clock = new VirtualClock();
+    const limiter = limiterOf(clock, () => undefined, true);
+    const slow = begun(limiter, Object.assign(new FakeCall('10.0.0.1'), { hasRequest: false }), SeqServiceService.watch);
+    await clock.elapse(REQUEST_MAX_MS + 1_000);
+    expect(slow.status).to.include({ code: 8 });
+    limiter.close();
+  });
+
   it('ends a request that never comes, also after a time in which none was awaited', async () => {
     const clock = new VirtualClock();
     let penaltyCount = 0;
@@ -93,10 +102,10 @@ describe('CallLimiter', () => {
   });
 });
 
-function limiterOf(clock: VirtualClock, penalize: () => void): CallLimiter {
+function limiterOf(clock: VirtualClock, penalize: () => void, isPublicApiOnly = false): CallLimiter {
   return new CallLimiter({
     messageBytesMax: 1_000,
-    isPublicApiOnly: false,
+    isPublicApiOnly,
     clock,
     definitions: [RouteServiceService],
     penalize,
