@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { ERRORS } from '../dist/src/base/errors.js';
 import { COMMANDS } from '../dist/src/cli/command-tree.js';
 import { runProgram } from '../dist/src/cli/program.js';
+import { SETTINGS_CHARS_MAX } from '../dist/src/config/document.js';
 import { CONFIG_SCHEMAS } from '../dist/src/config/schema.js';
 import { JSON_SHAPES } from '../dist/test/cli/json-shapes.js';
 import { ALLOC_EVENT_DOCS, AUDIT_EVENT_DOCS, LINE_DOCS, STORE_EVENT_DOCS } from '../dist/src/daemon/log-lines.js';
@@ -214,6 +215,7 @@ Generated from the schemas in \`src/config/schema.ts\` by \`npm run docs\`. Each
 - Quote whole numbers above 9007199254740991.
 - A relative path is resolved against the working directory.
 - Values are literal: \`~\`, \`$HOME\` and \`\${HOSTNAME}\` are not expanded.
+- A file may have at most ${SETTINGS_CHARS_MAX.toLocaleString('en-US')} characters, not counting comment lines.
 
 Some values parse but are probably mistakes: \`dataDir: ~/x\`, \`raiseBy: 10.000\` (which is 10) or \`drift: 0.01\` (a bare number is parts per million).
 \`seqsvr config check\` warns about them, and \`--strict\` makes it fail. A node uses them as written and logs \`settingDoubted\`.

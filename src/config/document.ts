@@ -36,7 +36,7 @@ const BARE_IPV6 = /(?<=[:,[{-][ \t]*)\[[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*\]:\d{1,5}(?
 /** The maximum number of syntax errors to report. A file with more is probably not a config file. */
 const SYNTAX_ERRORS_MAX = 10;
 /** The most characters of a config file, not counting comment lines. The parser needs up to 2 KB of memory for each. */
-const SETTINGS_CHARS_MAX = 32_768;
+export const SETTINGS_CHARS_MAX = 32_768;
 
 /** A parsed config file that knows the line of each key. */
 export class ConfigDocument {
@@ -48,7 +48,7 @@ export class ConfigDocument {
 
   constructor(text: string, file: string) {
     this.#file = file;
-    const isTooLong = text.replaceAll(/^[ \t]*#.*\n/gm, '').length > SETTINGS_CHARS_MAX;
+    const isTooLong = text.replaceAll(/^[ \t]*#.*\r?\n?/gm, '').length > SETTINGS_CHARS_MAX;
     if (isTooLong)
       this.#problems.push({
         file,

@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { examineConfig } from '../../../src/config/config.js';
-import { ConfigDocument, formatProblem } from '../../../src/config/document.js';
+import { ConfigDocument, formatProblem, SETTINGS_CHARS_MAX } from '../../../src/config/document.js';
 
 const STORE = `# a store
 role: store
@@ -140,6 +140,12 @@ describe('config document', () => {
 
   it('tells of a file that is something else in a few lines', () => {
     expect(problemsOf('error: this: that\n'.repeat(50))).to.have.length(10);
+  });
+
+  it('limits the size of a file without counting comment lines, whatever their line ending', () => {
+    const comment = `# ${'x'.repeat(SETTINGS_CHARS_MAX)}`;
+    for (const ending of ['\n', '\r\n']) expect(problemsOf(`${comment}\n${STORE}${comment}`.replaceAll('\n', ending))).to.deep.equal([]);
+    expect(problemsOf(`${STORE}zone: ${'x'.repeat(SETTINGS_CHARS_MAX)}\n`).join()).to.include('characters of settings');
   });
 
   it('takes a whole number in quotes for one', () => {
