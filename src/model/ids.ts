@@ -4,7 +4,7 @@ import { SeqError, show } from '../base/errors.js';
 declare const brand: unique symbol;
 type Brand<Base, Name extends string> = Base & { readonly [brand]: Name };
 
-/** A user key, in [0, 2^64). */
+/** A numeric user id, in [0, 2^64). */
 export type Uid = Brand<bigint, 'Uid'>;
 /** Identifies a section, a range of uids that share one maxSeq. Sections are numbered from 0 within their set. */
 export type SectionId = Brand<number, 'SectionId'>;

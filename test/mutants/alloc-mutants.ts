@@ -444,7 +444,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/counters/section-allocator.ts',
     from: 'this.#counters.limitUpTo(this.#dueAt - 1n)',
     to: 'this.#counters.limitUpTo(this.#counters.maxSeq)',
-    test: ['alloc/counters/section-allocator.test.ts', 'sends the number that makes a raise due the way that asks for it'],
+    test: ['alloc/counters/section-allocator.test.ts', 'takes the slow path at the low-water mark'],
   }),
   mutant('frame-serves-a-sealed-epoch', {
     rule: 'rule 13: a sealed epoch never serves again, in frames neither',
@@ -648,7 +648,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: 'onAnomaly: () => undefined,',
     test: [
       'alloc/node.test.ts',
-      'when the event loop was blocked for longer than the lease margin: what was queued is refused, until a renewal that was sent after it is answered',
+      'when the event loop was blocked for longer than the lease margin: rejects queued calls until a later renewal succeeds',
     ],
   }),
   // Only the idle check at the end of these tests finds the following leaks.

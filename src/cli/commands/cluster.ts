@@ -346,7 +346,7 @@ function levelText(view: ClusterLevelView): string {
   if (hold !== undefined) lines.push(`it is held since ${hold.since}: ${hold.reason}; 'seqctl cluster level release' ends that`);
   if (level < NEWEST_LEVEL) {
     if (behind.length > 0)
-      lines.push(`it stays there while an older program runs on ${behind.join(', ')}; a restart with that program is the way back`);
+      lines.push(`it stays there while an older program runs on ${behind.join(', ')}; to roll back, restart the nodes with that program`);
     else if (hold === undefined)
       lines.push(`it rises by itself${risesInMs === undefined ? '' : ` in ${formatDuration(risesInMs)}`}, or with 'seqctl cluster level raise'`);
   }
@@ -364,7 +364,7 @@ function changeOf(view: ClusterLevelView, action: LevelAction): string {
   const behind = outdatedNodes(view);
   if (view.level >= NEWEST_LEVEL) return `nothing changes: the cluster is at level ${view.level} already`;
   if (behind.length > 0) throw new SeqError('INVALID_ARGUMENT', `the level stays at ${view.level}: an older program runs on ${behind.join(', ')}`);
-  return `the level rises from ${view.level} to ${NEWEST_LEVEL}, and there is no way back to an older program`;
+  return `the level rises from ${view.level} to ${NEWEST_LEVEL}, and you can no longer roll back to an older program`;
 }
 
 async function raiseLevel(

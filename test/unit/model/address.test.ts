@@ -33,7 +33,7 @@ describe('address', () => {
     }
   });
 
-  it('tells a name or an address that may still come from a file that is wrong', () => {
+  it('reports an unresolved listen address as retryable', () => {
     for (const said of ['getaddrinfo ENOTFOUND h', 'getaddrinfo EAI_AGAIN h', 'listen EADDRNOTAVAIL: address not available 10.0.0.1:80']) {
       const error = cannotListen('h:80', new Error(said));
       expect([error.code, error.message.includes('h is not an address of this machine, or not yet')], said).to.deep.equal(['UNAVAILABLE', true]);

@@ -645,7 +645,7 @@ describe('ExchangeStream', () => {
       expect(answers()).to.deep.equal([refused(3)]);
     });
 
-    it('goes on with one stream in a turn after a rest that many were told to take in the same moment', async () => {
+    it('resumes throttled streams one per turn', async () => {
       await begin({ limits: LIMITS });
       send(repeat({ uid: 5n }, 5), { id: 1 });
       const streams = Array.from({ length: 20 }, () => fixture.open());

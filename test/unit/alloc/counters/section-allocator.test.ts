@@ -53,7 +53,7 @@ describe('SectionAllocator', () => {
     expect(allocator.takeRaise()).to.equal(175n);
   });
 
-  it('sends the number that makes a raise due the way that asks for it, and hands the others out at once', () => {
+  it('takes the slow path at the low-water mark', () => {
     const allocator = open();
     expect(allocator.hot.take(slot(0), 1, -1), 'a quiet section wakes first').to.be.below(0);
     allocator.take(slot(0), 1);
