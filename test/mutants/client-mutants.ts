@@ -247,7 +247,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('stalled-stream-kept', {
     rule: 'a stream that stalls is replaced',
     file: 'client/transport/stream.ts',
-    from: 'frame.sentAtMs + limitMs <= nowMs',
+    from: 'frame.sentAtMs + limitOf(frame) <= nowMs',
     to: 'frame.sentAtMs + 10 * ATTEMPT_MAX_MS <= nowMs',
     test: ['client/transport/stream.test.ts', 'gives a stream up on which a frame was not answered for the longest time of an attempt'],
   }),

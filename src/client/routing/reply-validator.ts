@@ -31,6 +31,8 @@ export interface AttemptEvents {
   onTable(table: RoutingTable, previous: Version): void;
   /** A node has sent the set map. */
   onSets(sets: SetMap): void;
+  /** A node has redirected a call by a newer table than the cached one, and its reply did not bring that table. */
+  onBehind?(): void;
   /** An attempt has ended. `error` is set if the outcome suggests that the node is unhealthy. */
   onOutcome(address: string, error: SeqError | undefined): void;
 }
@@ -159,6 +161,8 @@ export class ReplyValidator {
   #recordError(address: string, thrown: SeqError): SeqError {
     // The version of another cluster says nothing about this one.
     if (thrown.seenVersion !== undefined && thrown.misdirected !== 'cluster') this.#watermarks.recordVersion(thrown.seenVersion);
+    // A stream sends each delta once. If that did not fit the cached table, every later call would be redirected.
+    if (thrown.code === 'NOT_OWNER' && isNewer(thrown.seenVersion ?? NO_VERSION, this.#cache.version)) this.#events.onBehind?.();
     return atAddress(asRemote(thrown), address);
   }
 

@@ -219,6 +219,7 @@ export class SetConnection {
     const events = {
       onTable: (table: RoutingTable, previous: Version) => this.#onTable(table, previous),
       onSets: (sets: SetMap) => options.events.onSets(sets),
+      onBehind: () => void this.#route.refresh(),
       onOutcome: this.health.record,
     };
     this.attempts = new Attempts({ pool: this.#pool, cache: this.cache, clock, events, setsVersion: options.setsVersion, ...options.observers });

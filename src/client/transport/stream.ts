@@ -22,6 +22,11 @@ export const FRAMES_IN_FLIGHT = 2;
 export const FLUSH_THRESHOLD_OPS = 128;
 /** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
 const SERVER_TIMEOUT_MS = 900;
+/**
+ * Added to a frame's timeout if the stream has had any reply since it was sent. The server is only slow then, and
+ * abandoning the stream would skip the numbers of all its frames.
+ */
+export const SLOW_SERVER_GRACE_MS = 1_500;
 /** Replaces ATTEMPT_MAX_MS until the first reply while this process is stalling. */
 const BUSY_CONNECT_MAX_MS = 3_000;
 const FRAME_ID_MAX = 2 ** 32 - 1;
@@ -315,15 +320,16 @@ export class OperationStream {
     const isConnecting = this.#lastReplyAtMs === Number.NEGATIVE_INFINITY;
     let limitMs = isConnecting && timeoutFactorAt(nowMs, dueMs) > 1 ? BUSY_CONNECT_MAX_MS : ATTEMPT_MAX_MS;
     this.#queue.advance(nowMs);
-    const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + limitMs <= nowMs);
+    const limitOf = ({ sentAtMs }: SentFrame): number => limitMs + (sentAtMs < this.#lastReplyAtMs ? SLOW_SERVER_GRACE_MS : 0);
+    const stalled = [...this.#frames.values()].find((frame) => frame.sentAtMs + limitOf(frame) <= nowMs);
     if (stalled !== undefined && wasTooBusy({ sinceMs: stalled.sentAtMs, dueMs, nowMs })) limitMs = nowMs - stalled.sentAtMs + BUSY_RECHECK_MS;
     else if (stalled !== undefined) {
       if (stalled.sentAtMs > this.#lastReplyAtMs) this.#options.channel().unanswered(stalled.sentAtMs, stalled.sentAtMs + ATTEMPT_MAX_MS);
-      return this.#fail(new SeqError('TIMEOUT', `no answer within ${limitMs} ms`, { definite: false }));
+      return this.#fail(new SeqError('TIMEOUT', `no answer within ${limitOf(stalled)} ms`, { definite: false }));
     }
     for (const frame of this.#frames.values()) {
       if (frame.deadlineMs <= nowMs)
-        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the timeout of the call', { definite: false, attempts: 1 }), limitMs);
+        frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the timeout of the call', { definite: false, attempts: 1 }), limitOf(frame));
       this.#armTimer(frame.deadlineMs);
     }
     this.#armTimer(this.#queue.deadlineMs);

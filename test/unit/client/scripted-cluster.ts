@@ -10,6 +10,7 @@ import type {
   WatchedCounter,
   WatchEvent,
 } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import type { ErrorDetail } from '../../../src/rpc/gen/seqsvr/v1/common.js';
 import type { Transport } from '../../../src/rpc/transport.js';
 import { SeededRandom } from '../seeded-random.js';
 import { VirtualClock } from '../virtual-clock.js';
@@ -30,6 +31,8 @@ export interface Result {
   readonly durationMs?: number;
   readonly stable?: bigint;
   readonly epoch?: bigint;
+  /** Replaces the number. */
+  readonly error?: ErrorDetail;
   /** The table that the reply carries. */
   readonly routing?: RoutingTable;
 }
@@ -106,8 +109,11 @@ export class ScriptedCluster {
         if (result === 'lost') continue;
         const { seq, kind, durationMs = 0, stable = 0n, epoch = 1n } = result;
         const routing = result.routing && tableToWire(result.routing);
+        const errors = result.error === undefined ? [] : [{ places: [at], error: result.error }];
         const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable] };
-        this.clock.defer(() => stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, routing, ...details }));
+        this.clock.defer(() =>
+          stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, routing, errors, ...details }),
+        );
       }
     };
     return stream;

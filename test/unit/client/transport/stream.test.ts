@@ -3,7 +3,13 @@ import { SeqError } from '../../../../src/base/errors.js';
 import { ATTEMPT_MAX_MS } from '../../../../src/client/retry.js';
 import { HighWatermarks } from '../../../../src/client/routing/reply-validator.js';
 import type { Ops } from '../../../../src/client/transport/frame.js';
-import { FRAMES_IN_FLIGHT, type ReplyHandler, OperationStream, FLUSH_THRESHOLD_OPS } from '../../../../src/client/transport/stream.js';
+import {
+  FRAMES_IN_FLIGHT,
+  type ReplyHandler,
+  OperationStream,
+  FLUSH_THRESHOLD_OPS,
+  SLOW_SERVER_GRACE_MS,
+} from '../../../../src/client/transport/stream.js';
 import { NO_VERSION } from '../../../../src/model/version.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
 import { errorFromDetail, errorToDetail } from '../../../../src/rpc/status.js';
@@ -195,12 +201,14 @@ describe('OperationStream', () => {
     fixture.send(1);
     await fixture.turn();
     fixture.answer(1);
-    await fixture.clock.elapse(ATTEMPT_MAX_MS - 10);
+    await fixture.clock.elapse(ATTEMPT_MAX_MS + SLOW_SERVER_GRACE_MS - 11);
+    expect(fixture.streams[0]?.isCancelled, 'a server that answers is only slow').to.equal(false);
+    await fixture.clock.elapse(1);
     expect([fixture.streams[0]?.isCancelled, fixture.unanswered]).to.deep.equal([true, []]);
     fixture.send(1);
     await fixture.turn();
     await fixture.clock.elapse(ATTEMPT_MAX_MS);
-    expect(fixture.unanswered).to.deep.equal([sentMs + ATTEMPT_MAX_MS]);
+    expect(fixture.unanswered).to.deep.equal([sentMs + ATTEMPT_MAX_MS + SLOW_SERVER_GRACE_MS]);
     await fixture.idle();
   });
 
