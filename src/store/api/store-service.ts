@@ -228,8 +228,13 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
 async function drain(node: StoreNode, authority: LeaseAuthority, clock: Clock, request: DrainRequest): Promise<DrainResponse> {
   const caller = callerFromWire(request);
   node.requireLeading();
-  const { result } = await node.propose({ type: 'drain', ...caller, reason: `${caller.allocId} is about to stop`, atMs: clock.wallMs() });
-  throwRefusal(result);
+  const isDraining = (): boolean => node.state.isCurrent(caller) && node.state.alloc(caller.allocId)?.state === 'draining';
+  // The caller polls after every batch, and a read spares each poll a write to all disks.
+  if (isDraining()) await node.confirmLeadership();
+  if (!isDraining()) {
+    const { result } = await node.propose({ type: 'drain', ...caller, reason: `${caller.allocId} is about to stop`, atMs: clock.wallMs() });
+    throwRefusal(result);
+  }
   const { leaseMs } = clusterOf(node).lease;
   const isAlive = (incarnation: Incarnation): boolean => {
     const heardMsAgo = authority.heardMsAgo(incarnation);

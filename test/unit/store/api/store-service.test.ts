@@ -275,6 +275,11 @@ describe('StoreService', () => {
       expect(await successorCount()).to.equal(0);
     });
 
+    it('writes a drain to the log once, however often the AllocSvr polls', async () => {
+      for (let poll = 0; poll < 3; poll++) await channel.call(Store.drain, A, CALL);
+      expect(node.proposed.map(({ type }) => type)).to.deep.equal(['drain']);
+    });
+
     it('answer with what became of it', async () => {
       node.store.assign(A, 0, 2);
       expect(await release()).to.deep.equal({ releasedCount: 1, refusedCount: 0 });
