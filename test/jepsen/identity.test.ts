@@ -1,4 +1,4 @@
-import { renameSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { expect } from 'chai';
 import { SeqClient } from '../../src/client/client.js';
 import { TestCluster } from './cluster.js';
@@ -46,7 +46,7 @@ describe('a real cluster whose stores lose their directories', function () {
     await until(
       'the AllocSvr names the cure',
       LIMIT_MS,
-      () => /founded anew.*snapshot restore.*start-over/.test(cluster.logOf('alloc-1')) || undefined,
+      () => /founded anew.*snapshot restore.*start-over/.test(readFileSync(cluster.logOf('alloc-1'), 'utf8')) || undefined,
     );
     expect(await nextOfNewClient(1_000)).to.be.instanceOf(Error);
     await restartStores((dataDir) => {
