@@ -1,5 +1,6 @@
 import { SeqError, show } from '../base/errors.js';
 import { isDialable } from './address.js';
+import type { Founding } from './identity.js';
 import { parseName, type Uid, UID_MAX } from './ids.js';
 
 /** One entry of the set map. A set is a uid range with its own StoreSvrs and AllocSvrs; sets share nothing. */
@@ -19,7 +20,7 @@ export interface SetEntry {
   readonly isConfirmed?: boolean;
   /** The clusters that served the range before this one, newest first. */
   readonly formerClusterIds?: readonly string[];
-  /** Tells the set from a cluster founded anew under its id (model/identity.ts). Absent in a confirmed entry if the set has none. */
+  /** Tells the set from a cluster founded anew under its id (model/identity.ts). NO_FOUNDING_ID if it has none; absent if unknown. */
   readonly foundingId?: string;
 }
 
@@ -38,6 +39,8 @@ export interface SetMap {
 export const NO_SETS: SetMap = { version: 0, home: '', sets: [] };
 /** The cluster level from which entries are confirmed and can pass to a successor. */
 export const LINK_LEVEL = 3;
+/** Records in an entry that its set has no founding id. An older seqctl records nothing. */
+export const NO_FOUNDING_ID = '0'.repeat(32);
 const SETS_MAX = 1_000;
 export const SEEDS_MAX = 16;
 /** Maximum predecessor clusters remembered. A client that missed more restores treats the cluster as foreign. */
@@ -97,6 +100,11 @@ export function setOf({ sets }: SetMap, uid: Uid): SetEntry | undefined {
  */
 export function keySetOf({ home, sets }: SetMap): SetEntry | undefined {
   return sets.find(({ name }) => name === home);
+}
+
+/** Returns `undefined` if the entry does not record its set's founding. */
+export function foundingOf({ clusterId, foundingId }: SetEntry): Founding | undefined {
+  return foundingId === undefined ? undefined : { clusterId, foundingId: foundingId === NO_FOUNDING_ID ? undefined : foundingId };
 }
 
 function checkEntry({ name, firstUid, lastUid, seeds, clusterId, formerClusterIds = [], foundingId = clusterId }: SetEntry): void {

@@ -40,7 +40,7 @@ export const IDENTITY_MUTANTS: readonly Mutant[] = [
   mutant('set-map-ids-are-not-enforced', {
     rule: 'rule 36: a confirmed entry pins its cluster',
     file: 'client/routing/set.ts',
-    from: 'entry.isConfirmed === true && this.cache.expect(entry)',
+    from: 'entry.isConfirmed === true && this.cache.expect(entry.clusterId, foundingOf(entry))',
     to: 'false',
     test: ['client/routing/identity.test.ts', 'refuses another cluster at the seeds'],
   }),

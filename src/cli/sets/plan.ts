@@ -1,6 +1,17 @@
-import { optional, SeqError } from '../../base/errors.js';
+import { SeqError } from '../../base/errors.js';
 import { foundingMismatch } from '../../model/identity.js';
-import { checkSetChange, keySetOf, LINEAGE_MAX, LINK_LEVEL, parseSetMap, SEEDS_MAX, type SetEntry, type SetMap } from '../../model/sets.js';
+import {
+  checkSetChange,
+  foundingOf,
+  NO_FOUNDING_ID,
+  keySetOf,
+  LINEAGE_MAX,
+  LINK_LEVEL,
+  parseSetMap,
+  SEEDS_MAX,
+  type SetEntry,
+  type SetMap,
+} from '../../model/sets.js';
 
 type UidRange = Pick<SetEntry, 'firstUid' | 'lastUid'>;
 
@@ -71,9 +82,9 @@ export function planSetAdd(input: SetAddInput): SetChange {
   const homeName = copies[0]?.home || input.homeName;
   const known = sets.get(name);
   const link = (report: SetReport, entry: Pick<SetEntry, 'name' | 'seeds'>): void => {
-    const { firstUid, lastUid, clusterId, foundingId } = report;
+    const { firstUid, lastUid, clusterId, foundingId = NO_FOUNDING_ID } = report;
     const former = idsOf(report, entries, input.replaces).slice(1, LINEAGE_MAX + 1);
-    const proof = { isConfirmed: true, ...optional('foundingId', foundingId), ...(former.length === 0 ? {} : { formerClusterIds: former }) };
+    const proof = { isConfirmed: true, foundingId, ...(former.length === 0 ? {} : { formerClusterIds: former }) };
     sets.set(entry.name, { name: entry.name, firstUid, lastUid, seeds: entry.seeds, clusterId, ...(canLink ? proof : {}) });
   };
 
@@ -142,7 +153,8 @@ function isProven(report: SetReport, entry: SetEntry, entries: readonly SetEntry
 }
 
 function isFoundedAnew({ clusterId, foundingId, lineage }: SetReport, entry: SetEntry): boolean {
-  return entry.isConfirmed === true && foundingMismatch(entry, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined;
+  const known = foundingOf(entry);
+  return known !== undefined && foundingMismatch(known, { clusterId, foundingId, formerClusterIds: lineage }) !== undefined;
 }
 
 function isSameRange(one: UidRange, other: UidRange): boolean {

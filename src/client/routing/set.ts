@@ -5,7 +5,7 @@ import { contains, outsideRangeError } from '../../model/geometry.js';
 import { toUid, type Uid } from '../../model/ids.js';
 import { keysNotServedError } from '../../model/keys.js';
 import type { RoutingTable } from '../../model/routing.js';
-import { keySetOf, NO_SETS, type SetEntry, type SetMap, setOf } from '../../model/sets.js';
+import { foundingOf, keySetOf, NO_SETS, type SetEntry, type SetMap, setOf } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
 import type { Channel } from '../../rpc/client/channel.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
@@ -246,7 +246,7 @@ export class SetConnection {
    */
   follow(entry: SetEntry): void {
     this.#seeds = entry.seeds;
-    if (entry.isConfirmed === true && this.cache.expect(entry)) this.#keepOnly(new Set());
+    if (entry.isConfirmed === true && this.cache.expect(entry.clusterId, foundingOf(entry))) this.#keepOnly(new Set());
   }
 
   get isClosed(): boolean {

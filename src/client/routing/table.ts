@@ -68,12 +68,11 @@ export class RoutingCache {
    * Accepts only this cluster and its successors from now on. Returns false if nothing changes, because the cached table
    * is from one of them.
    */
-  expect({ clusterId, foundingId }: Founding): boolean {
-    const founding = { clusterId, foundingId };
+  expect(clusterId: string, founding?: Founding): boolean {
     const held = this.#index === undefined || this.#isReplaced ? undefined : identityOf(this.#index.table);
-    if (held !== undefined && isSameCluster(clusterId, held) && foundingMismatch(founding, held) === undefined) return false;
+    if (held !== undefined && isSameCluster(clusterId, held) && (founding && foundingMismatch(founding, held)) === undefined) return false;
     this.#clusterId = clusterId;
-    this.#founding = founding;
+    this.#founding = founding ?? this.#founding;
     this.#isReplaced = true;
     return true;
   }

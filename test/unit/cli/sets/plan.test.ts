@@ -1,11 +1,35 @@
 import { expect } from 'chai';
 import { findSetProblems, planSetAdd, type SetAddInput, type SetAnswer, type SetReport } from '../../../../src/cli/sets/plan.js';
-import { NO_SETS, type SetEntry, type SetMap } from '../../../../src/model/sets.js';
+import { NO_FOUNDING_ID, NO_SETS, type SetEntry, type SetMap } from '../../../../src/model/sets.js';
 
 const idOf = (digit: string): string => digit.repeat(32);
-const HOME: SetEntry = { name: 'main', firstUid: 0n, lastUid: 99n, seeds: ['m1:1'], clusterId: idOf('a'), isConfirmed: true };
-const WEST: SetEntry = { name: 'west', firstUid: 100n, lastUid: 199n, seeds: ['w1:1', 'w2:1'], clusterId: idOf('b'), isConfirmed: true };
-const EAST: SetEntry = { name: 'east', firstUid: 200n, lastUid: 299n, seeds: ['e1:1'], clusterId: idOf('c'), isConfirmed: true };
+const HOME: SetEntry = {
+  name: 'main',
+  firstUid: 0n,
+  lastUid: 99n,
+  seeds: ['m1:1'],
+  clusterId: idOf('a'),
+  isConfirmed: true,
+  foundingId: NO_FOUNDING_ID,
+};
+const WEST: SetEntry = {
+  name: 'west',
+  firstUid: 100n,
+  lastUid: 199n,
+  seeds: ['w1:1', 'w2:1'],
+  clusterId: idOf('b'),
+  isConfirmed: true,
+  foundingId: NO_FOUNDING_ID,
+};
+const EAST: SetEntry = {
+  name: 'east',
+  firstUid: 200n,
+  lastUid: 299n,
+  seeds: ['e1:1'],
+  clusterId: idOf('c'),
+  isConfirmed: true,
+  foundingId: NO_FOUNDING_ID,
+};
 const mapOf = (version: number, ...sets: SetEntry[]): SetMap => ({ version, home: 'main', sets });
 const MAP = mapOf(4, HOME, WEST);
 /** The entries of the two sets after a restore at new addresses. */
@@ -18,7 +42,7 @@ function reportOf(entry: SetEntry, map: SetMap, more: Partial<SetReport> = {}): 
 }
 
 const answerOf = (entry: SetEntry, report: SetReport | undefined): SetAnswer => ({ entry, report, error: report ? '' : 'no endpoint answers' });
-const unconfirmed = ({ isConfirmed: _isConfirmed, ...entry }: SetEntry): SetEntry => entry;
+const unconfirmed = ({ isConfirmed: _isConfirmed, foundingId: _foundingId, ...entry }: SetEntry): SetEntry => entry;
 
 /** Plans `set add` for an entry. By default the set has no map, and the command goes to a home set that has MAP. */
 function plan(entry: SetEntry, more: Partial<SetAddInput> = {}) {
@@ -164,6 +188,7 @@ describe('findSetProblems', () => {
   });
 
   it('calls a set that was founded anew unsafe', () => {
+    expect(findSetProblems(own, [answerOf(WEST, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))])[0]?.isUnsafe, 'a set of 0.2.0').to.equal(true);
     const [found] = findSetProblems(own, [answerOf({ ...WEST, foundingId: idOf('5') }, reportOf(WEST, NO_SETS, { foundingId: idOf('6') }))]);
     expect(found).to.include({ set: 'west', isUnsafe: true });
   });

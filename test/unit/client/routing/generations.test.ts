@@ -36,7 +36,7 @@ describe('the versions and epochs that a client remembers', () => {
 
   for (const generation of [GENERATION - 1, GENERATION]) {
     it(`start over when the set map replaces generation ${GENERATION} by a cluster of generation ${generation}`, () => {
-      cache.expect({ clusterId: OTHER });
+      cache.expect(OTHER);
       receive({ ...tableOf(2, ['a:1'], generation), clusterId: OTHER });
       expect(validator.versions(true).heardVersion).to.deep.equal(NO_VERSION);
       expect(isAccepted(2)).to.equal(true);

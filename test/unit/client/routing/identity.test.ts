@@ -2,6 +2,7 @@ import { expect } from 'chai';
 import { SeqClient } from '../../../../src/client/client.js';
 import { MemorySeqServer, type SetMap } from '../../../../src/client/testing.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
+import { NO_FOUNDING_ID } from '../../../../src/model/sets.js';
 import { setMapToWire, tableToWire } from '../../../../src/rpc/codec/model.js';
 import { SkippingClock } from '../../skipping-clock.js';
 import { ScriptedCluster } from '../scripted-cluster.js';
@@ -127,18 +128,30 @@ describe('a client with a set map', () => {
     expect(stranger.lastSeqOf(1_005n)).to.equal(1n);
   });
 
-  for (const foundingId of [FOUNDING, undefined])
-    it(`refuses a set that was founded anew since the map recorded ${foundingId ? 'its' : 'that it has no'} founding id`, async () => {
+  for (const foundingId of [FOUNDING, NO_FOUNDING_ID])
+    it(`refuses a set that was founded anew since the map recorded ${foundingId === FOUNDING ? 'its' : 'that it has no'} founding id`, async () => {
       const [home, wiped] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
       wiped.setTable({ ...wiped.table, version: { generation: 2, value: 1 }, foundingId: THIRD });
       const map = mapOf(1, [
         [home, OWN],
         [wiped, OTHER],
       ]);
-      home.setSets({ ...map, sets: map.sets.map((set) => (set.clusterId === OTHER ? { ...set, ...(foundingId && { foundingId }) } : set)) });
+      home.setSets({ ...map, sets: map.sets.map((set) => (set.clusterId === OTHER ? { ...set, foundingId } : set)) });
       const error = await (await connect(home)).next(1_005n).catch((thrown: unknown) => thrown);
       expect(error).to.have.property('message').that.includes('founded anew');
     });
+
+  it('accepts any founding of a set that an older seqctl has added', async () => {
+    const [home, west] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
+    west.setTable({ ...west.table, version: { generation: 2, value: 1 }, foundingId: FOUNDING });
+    home.setSets(
+      mapOf(1, [
+        [home, OWN],
+        [west, OTHER],
+      ]),
+    );
+    expect(await (await connect(home)).next(1_005n)).to.equal(1n);
+  });
 
   it('follows a confirmed entry to a cluster that is no successor of the one it knew', async () => {
     const [home, former, next] = [await startSet(0n, OWN), await startSet(1_000n, OTHER, 9), await startSet(1_000n, THIRD, 2)];

@@ -205,7 +205,7 @@ export interface SetEntry {
   isConfirmed: boolean;
   /** The clusters that served the range before this one, newest first. From cluster level 3. */
   formerClusterIds: string[];
-  /** The founding id of the set's routing table. Empty if none is known. From cluster level 3. */
+  /** The founding id of the set's routing table, or 32 zeros if it has none. Empty if unknown. From cluster level 3. */
   foundingId: string;
 }
 
