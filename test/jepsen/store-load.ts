@@ -68,7 +68,10 @@ export class StoreLoad {
 
   /** Sections whose committed maxSeq is below what was acknowledged, as `section: acknowledged > committed`. */
   async lost(): Promise<readonly string[]> {
-    const { windows } = await this.#load();
+    // A client reads a window again only if its grant has changed, so the raises show only to a new one.
+    const endpoints = (await this.#load()).table.stores.map(({ address }) => address);
+    const reader = new StoreClient({ endpoints, clock: systemClock, random: systemRandom });
+    const { windows } = await reader.load(this.#caller, { timeoutMs: CALL_TIMEOUT_MS }).finally(() => reader.close());
     const committed = new Map<SectionId, Seq>();
     for (const { firstSection, sectionCount, maxSeq } of windows)
       for (let at = 0; at < sectionCount; at += 1) committed.set((firstSection + at) as SectionId, maxSeq);

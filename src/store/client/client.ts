@@ -256,7 +256,7 @@ export class StoreClient {
     await this.#retry('reportDeath', (channel, options) => channel.call(StoreServiceService.reportDeath, request, options), call);
   }
 
-  /** The newest table and the caller's windows, confirmed by a quorum. */
+  /** The newest table and the caller's windows, confirmed by a quorum. A window's maxSeq may lack later raises. */
   async load(caller: Caller, call: StoreCall): Promise<Assignment> {
     const cache = this.#cacheOf(caller);
     return this.#learnStores(await cache.complete(await this.#loadPage(caller, cache.query, call)));
