@@ -5,7 +5,7 @@ import { longestMs } from '../../model/lease.js';
 import type { Reserved, Settled, SettleOutcome, Stability } from '../../model/operation.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation } from '../types.js';
-import { type ReservationName, SettledLog } from './settled-log.js';
+import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
 
 /** A counter's stamp has the index (section x STAMP_STRIDE + slot) & STAMP_MASK. The stamps take 512 KiB. */
@@ -47,6 +47,14 @@ interface Claim {
   readonly id: string;
 }
 
+/** Ends a reservation. */
+interface Settlement extends Claim {
+  /** The number that the writer was given. `undefined` or 0 if it does not know. */
+  readonly seq?: bigint | undefined;
+  /** The writer has stored nothing under the number, and never will. */
+  readonly cancel?: boolean | undefined;
+}
+
 export interface StabilityStats {
   readonly openCount: number;
   /** The age of the oldest open reservation, or 0 if none is open. */
@@ -58,6 +66,8 @@ export interface StabilityStats {
   readonly expiredCount: number;
   /** Reservations that were forgotten at a limit. */
   readonly droppedCount: number;
+  /** A cancel is not counted as a settle. */
+  readonly cancelledCount: number;
   readonly settledCounts: Readonly<Record<SettleOutcome, number>>;
 }
 
@@ -85,7 +95,8 @@ export class StabilityTracker {
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
   readonly #expired: Ring<Reservation>;
   #plainHoldCount = 0;
-  readonly #counts = { reservedCount: 0, expiredCount: 0, droppedCount: 0, settledCounts: { inTime: 0, late: 0, unknown: 0 } };
+  #lastSignal = 0;
+  readonly #counts = { reservedCount: 0, expiredCount: 0, droppedCount: 0, cancelledCount: 0, settledCounts: { inTime: 0, late: 0, unknown: 0 } };
 
   constructor(limits: StabilityLimits = {}) {
     this.#limits = { ...STABILITY_LIMITS, ...limits };
@@ -110,7 +121,10 @@ export class StabilityTracker {
       return { type: 'reserved', seq: known.seq, lastsMs, epoch };
     }
     const settled = this.#settled?.find(name);
-    if (settled !== undefined) return { type: 'reserved', seq: settled.seq, lastsMs: 0, epoch };
+    if (settled !== undefined) {
+      const seq = settled.seq === 0n ? this.#takeCancelled(source, claim, take) : settled.seq;
+      return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs: 0, epoch };
+    }
     const track = this.#observe(source, claim.slot);
     const seq = take();
     const lastsMs = this.timeline.writeTimeoutMs;
@@ -119,33 +133,40 @@ export class StabilityTracker {
     return seq === undefined ? undefined : { type: 'reserved', seq, lastsMs, epoch };
   }
 
-  /** Ends a reservation. The first verdict is final. Read `now` AFTER the request has arrived. */
-  settle({ section, epoch }: Source, claim: Claim, now: Instant): Settled {
-    const name = nameOf(section, claim);
+  /** Settles or cancels a reservation. The first verdict is final. Read `now` AFTER the request has arrived. */
+  settle(source: Source, settlement: Settlement, now: Instant): Settled {
+    const { section, epoch } = source;
+    const { slot, seq = 0n, cancel = false } = settlement;
+    const name = nameOf(section, settlement);
     const reservation = this.#reservations.find(name);
-    if (reservation === undefined) {
-      const verdict = this.#settled?.find(name);
-      if (verdict === undefined) this.#counts.settledCounts.unknown += 1;
-      return { type: 'settled', outcome: verdict?.outcome ?? 'unknown', seq: verdict?.seq ?? 0n, epoch };
+    const known = reservation ?? this.#settled?.find(name);
+    // The number of a slow first attempt must not free that of its retry.
+    const isOther = known !== undefined && known.seq !== 0n && seq !== 0n && known.seq !== seq;
+    if (known?.outcome !== undefined && !isOther) return { type: 'settled', outcome: known.outcome, seq: known.seq || seq, epoch };
+    let outcome: SettleOutcome = 'unknown';
+    if (!isOther && reservation !== undefined) outcome = this.#judge(reservation, { cancel, now });
+    else if (!isOther && cancel) outcome = this.#remember(name, { seq, outcome: 'late' });
+    if (cancel) this.#counts.cancelledCount += 1;
+    else {
+      this.#counts.settledCounts[outcome] += 1;
+      this.#signal(source, slot, now);
     }
-    if (reservation.outcome === undefined) {
-      // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
-      reservation.outcome = reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
-      this.#counts.settledCounts[reservation.outcome] += 1;
-      if (this.#end(reservation)) {
-        this.#reservations.delete(reservation);
-        this.#settled ??= new SettledLog({ capacity: this.#limits.endedMax, chainCount: CHAIN_COUNT, chainMax: this.#limits.chainMax });
-        this.#settled.add(name, { seq: reservation.seq, outcome: reservation.outcome });
-      }
-    }
-    return { type: 'settled', outcome: reservation.outcome, seq: reservation.seq, epoch };
+    return { type: 'settled', outcome, seq: outcome === 'unknown' ? 0n : (known?.seq ?? seq), epoch };
+  }
+
+  /**
+   * Returns a number that changes with each settle of the counter, whatever its outcome, because a record may have become
+   * visible above the stable number. It is 0 if there was none, and may return to 0 once nothing holds the counter.
+   */
+  signalOf(counter: CounterLocation): number {
+    return this.#tracks.get(addressOf(counter))?.signal ?? 0;
   }
 
   stabilityOf(source: Source, slot: Slot, now: Instant): Stability {
     const { timeline } = this;
     if (timeline.expire(now)) this.#expireReservations();
     const track = this.#observe(source, slot);
-    if (track.readAtMs !== undefined || this.#tracks.size <= this.#limits.tracksMax) track.readAtMs = now.monoMs;
+    this.#keep(track, now);
     const { first, last, lastPlain, latest } = track;
     const held = first === undefined ? latest : first.stable;
     const grant = timeline.grantOf(source.section);
@@ -180,6 +201,50 @@ export class StabilityTracker {
     const { oldest, openCount } = this.#reservations;
     const lagMs = oldest === undefined ? 0 : now.monoMs - oldest.at.monoMs;
     return { ...this.#counts, openCount, lagMs, trackedCount: this.#tracks.size, writeTimeoutMs: this.timeline.writeTimeoutMs };
+  }
+
+  /** Hands out the number of a reservation whose cancel arrived first. Nothing holds it, because its writer has no time. */
+  #takeCancelled(source: Source, claim: Claim, take: () => bigint | undefined): bigint | undefined {
+    const track = this.#observe(source, claim.slot);
+    const seq = take();
+    if (seq !== undefined) {
+      track.latest = seq;
+      this.#remember(nameOf(source.section, claim), { seq, outcome: 'late' });
+    }
+    this.#dropIfUnused(track);
+    return seq;
+  }
+
+  /** Gives a reservation its verdict and lets readers pass it. */
+  #judge(reservation: Reservation, { cancel, now }: { readonly cancel: boolean; readonly now: Instant }): SettleOutcome {
+    // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
+    const outcome = !cancel && reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
+    reservation.outcome = outcome;
+    if (!this.#end(reservation)) return outcome;
+    this.#reservations.delete(reservation);
+    return this.#remember(reservation, { seq: reservation.seq, outcome });
+  }
+
+  #remember(name: ReservationName, verdict: Verdict): SettleOutcome {
+    this.#settled ??= new SettledLog({ capacity: this.#limits.endedMax, chainCount: CHAIN_COUNT, chainMax: this.#limits.chainMax });
+    this.#settled.add(name, verdict);
+    return verdict.outcome;
+  }
+
+  #signal(source: Source, slot: Slot, now: Instant): void {
+    const { timeline } = this;
+    const isGrantOver = timeline.isExpired(timeline.grantOf(source.section));
+    const track = isGrantOver ? this.#tracks.get(addressOf({ section: source.section, slot })) : this.#observe(source, slot);
+    if (track === undefined) return;
+    track.signal = ++this.#lastSignal;
+    // A reader that arrives during the wait must still learn of the record.
+    if (!isGrantOver) this.#keep(track, now);
+    this.#dropIfUnused(track);
+  }
+
+  /** Keeps a track as if a reader had just asked, unless there are too many. */
+  #keep(track: Track, now: Instant): void {
+    if (track.readAtMs !== undefined || this.#tracks.size <= this.#limits.tracksMax) track.readAtMs = now.monoMs;
   }
 
   /** Returns a counter's track, with a hold for the plain numbers that were handed out since it was last observed. */
@@ -415,6 +480,8 @@ class Track {
   openCount = 0;
   /** `undefined` if no reader has asked recently. */
   readAtMs: number | undefined;
+  /** See StabilityTracker.signalOf(). */
+  signal = 0;
 
   constructor(source: Source, slot: Slot, latest: bigint) {
     this.source = source;

@@ -48,6 +48,47 @@ describe('StabilityTracker', () => {
     expect(owner.stable(0).stable).to.equal(4_000n);
   });
 
+  it('frees nothing for a settle or a cancel of another number', () => {
+    const owner = new Owner();
+    owner.next(0);
+    owner.msUntilStable(0);
+    owner.reserve(0, 'a');
+    for (const cancel of [false, true]) expect(owner.settle(0, 'a', { seq: 1n, cancel })).to.equal('unknown');
+    expect(owner.stable(0).stable).to.equal(1n);
+    expect([2n, 1n].map((seq) => owner.settle(0, 'a', { seq }))).to.deep.equal(['inTime', 'unknown']);
+    expect(owner.stable(0).stable).to.equal(2n);
+  });
+
+  it('frees a cancelled number, and tells a second holder of its id that it is late', () => {
+    const owner = new Owner();
+    owner.reserve(0, 'a');
+    expect(owner.settle(0, 'a', { cancel: true })).to.equal('late');
+    expect(owner.stable(0).stable).to.equal(1n);
+    expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
+    expect(owner.settle(0, 'a', { seq: 1n })).to.equal('late');
+    expect(owner.stats).to.deep.include({ cancelledCount: 1, settledCounts: { inTime: 0, late: 0, unknown: 0 } });
+  });
+
+  it('holds nothing for a reserve that its cancel has overtaken', () => {
+    const owner = new Owner();
+    owner.settle(0, 'a', { cancel: true });
+    for (let repeat = 0; repeat < 2; repeat++) expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
+    expect(owner.stable(0).stable).to.equal(1n);
+    expect(owner.settle(0, 'a', { seq: 1n })).to.equal('late');
+  });
+
+  it('signals each settle of a held counter, also out of order and for an earlier owner', () => {
+    const owner = new Owner();
+    for (const id of ['a', 'b', 'c', 'd']) owner.reserve(0, id);
+    const signalAfter = (id: string, cancel = false): number => {
+      owner.settle(0, id, { cancel });
+      return owner.signal(0);
+    };
+    expect([owner.signal(0), signalAfter('c'), signalAfter('b'), signalAfter('b'), signalAfter('d', true)]).to.deep.equal([0, 1, 2, 2, 2]);
+    owner.takeOver({ isNewProcess: false });
+    expect([owner.signal(0), signalAfter('a'), owner.signal(1)]).to.deep.equal([0, 3, 0]);
+  });
+
   it('trails a steady flow of plain numbers by the timeout', () => {
     const owner = new Owner();
     for (let step = 0; step < 100; step++) {
@@ -146,8 +187,12 @@ class Owner {
     return this.#tracker.reserve(this.#source, { slot: slot as Slot, id }, this.clock.now(), () => this.#take(slot))!;
   }
 
-  settle(slot: number, id: string): string {
-    return this.#tracker.settle(this.#source, { slot: slot as Slot, id }, this.clock.now()).outcome;
+  settle(slot: number, id: string, how: { seq?: bigint; cancel?: boolean } = {}): string {
+    return this.#tracker.settle(this.#source, { slot: slot as Slot, id, ...how }, this.clock.now()).outcome;
+  }
+
+  signal(slot: number): number {
+    return this.#tracker.signalOf({ section: SECTION, slot: slot as Slot });
   }
 
   stable(slot: number) {
