@@ -1,4 +1,5 @@
 -- The fence for PostgreSQL. Each named block is one step, and :name is a parameter. See README.md.
+-- The row lock on the mark makes the fence safe. The advisory lock makes it fair: later writers queue behind a waiting reader.
 
 -- name: schema
 CREATE TABLE marks (
@@ -21,16 +22,32 @@ INSERT INTO marks (counter, mark) VALUES (:counter, 0) ON CONFLICT DO NOTHING;
 -- name: lock
 -- The writer has taken its number. If no row comes back, a reader has passed it: roll back and take a new one.
 BEGIN;
-SELECT 1 FROM marks WHERE counter = :counter AND mark < :seq FOR SHARE;
+SELECT 1 FROM marks, pg_advisory_xact_lock_shared(hashtextextended(:counter, 0))
+  WHERE counter = :counter AND mark < :seq FOR SHARE;
 
 -- name: insert
 -- A record that is already there has passed the fence, so a retry leaves it as it is.
 INSERT INTO records (counter, id, seq, body) VALUES (:counter, :id, :seq, :body) ON CONFLICT (counter, id) DO NOTHING;
 COMMIT;
 
+-- name: lock-many
+-- For one transaction over many counters. Unless the last statement returns a row for EVERY counter, roll back and take new numbers.
+-- All writers lock in the same order, so they cannot deadlock.
+BEGIN;
+SELECT pg_advisory_xact_lock_shared(hashtextextended(counter, 0)) FROM unnest(CAST(:counters AS text[])) AS counter
+  ORDER BY hashtextextended(counter, 0);
+SELECT counter FROM marks JOIN unnest(CAST(:counters AS text[]), CAST(:seqs AS bigint[])) AS taken (counter, seq) USING (counter)
+  WHERE mark < seq ORDER BY counter FOR SHARE OF marks;
+
+-- name: insert-many
+INSERT INTO records (counter, id, seq, body)
+  SELECT counter, :id, seq, :body FROM unnest(CAST(:counters AS text[]), CAST(:seqs AS bigint[])) AS taken (counter, seq) ORDER BY counter
+  ON CONFLICT (counter, id) DO NOTHING;
+COMMIT;
+
 -- name: raise
 -- The reader commits this in a transaction of its own. It waits for the writers that hold the lock.
-INSERT INTO marks (counter, mark) VALUES (:counter, :up_to)
+INSERT INTO marks (counter, mark) SELECT :counter, CAST(:up_to AS bigint) FROM pg_advisory_xact_lock(hashtextextended(:counter, 0))
   ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(marks.mark, excluded.mark);
 
 -- name: read

@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { text } from 'node:stream/consumers';
 import { expect } from 'chai';
 import { findProgram } from '../bench/rivals/find-program.js';
 import { startPostgresServer } from '../bench/rivals/systems/postgres.js';
@@ -16,6 +17,7 @@ const END_OF_ANSWER = 'end of answer';
 
 type Step = 'schema' | 'create-mark' | 'lock' | 'insert' | 'raise' | 'read';
 type Form = Readonly<Record<Step, string>>;
+type Values = Readonly<Record<string, string>>;
 
 interface Database {
   readonly name: string;
@@ -23,6 +25,13 @@ interface Database {
   readonly programs: readonly [server: string, client: string];
   readonly shareLock: string;
   readonly weakLocks: readonly string[];
+  /** The steps that release 0.2.0 had in another form. */
+  readonly released: Partial<Form>;
+  /** Settings of a session under which a clash of numbers must fail. */
+  readonly modes: readonly string[];
+  readonly clashError: RegExp;
+  /** Returns the statements that lock and that insert for number 101 of each counter, in one transaction. */
+  many(form: Readonly<Record<string, string>>, counters: readonly string[]): { readonly lock: string; readonly insert: string };
   readonly setIsolation: string;
   readonly beginSnapshot: string;
   readonly countLockWaits: string;
@@ -36,6 +45,17 @@ const DATABASES: readonly Database[] = [
     programs: ['postgres', 'psql'],
     shareLock: 'FOR SHARE',
     weakLocks: ['', 'FOR KEY SHARE'],
+    released: {
+      lock: 'BEGIN; SELECT 1 FROM marks WHERE counter = :counter AND mark < :seq FOR SHARE;',
+      raise: 'INSERT INTO marks VALUES (:counter, :up_to) ON CONFLICT (counter) DO UPDATE SET mark = GREATEST(marks.mark, excluded.mark);',
+    },
+    modes: [''],
+    clashError: /duplicate key value violates unique constraint "records_counter_seq_key"/,
+    many(form, counters) {
+      const fill = (sql: string): string =>
+        sql.replaceAll(':counters', `ARRAY[${counters.join()}]`).replaceAll(':seqs', `ARRAY[${counters.map(() => 101).join()}]`);
+      return { lock: fill(form['lock-many']!), insert: fill(form['insert-many']!) };
+    },
     setIsolation: 'SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL',
     beginSnapshot: 'BEGIN;',
     countLockWaits: 'SELECT count(*) FROM pg_locks WHERE NOT granted;',
@@ -50,6 +70,17 @@ const DATABASES: readonly Database[] = [
     programs: ['mariadbd', 'mariadb'],
     shareLock: 'LOCK IN SHARE MODE',
     weakLocks: [''],
+    released: { insert: 'INSERT INTO records VALUES (:counter, :id, :seq, :body) ON DUPLICATE KEY UPDATE seq = seq; COMMIT;' },
+    modes: ["SET sql_mode = 'STRICT_ALL_TABLES';", "SET sql_mode = '';"],
+    clashError: /Column 'seq' cannot be null/,
+    many(form, counters) {
+      const forEach = (sql: string): string =>
+        [...counters]
+          .sort()
+          .map((counter) => sql.replaceAll(':counter', counter).replaceAll(':seq', '101'))
+          .join('');
+      return { lock: `BEGIN; ${forEach(form['lock']!.replace('BEGIN;', ''))}`, insert: `${forEach(form['insert']!.replace('COMMIT;', ''))} COMMIT;` };
+    },
     setIsolation: 'SET SESSION TRANSACTION ISOLATION LEVEL',
     beginSnapshot: 'START TRANSACTION WITH CONSISTENT SNAPSHOT;',
     countLockWaits: "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'INNODB_ROW_LOCK_CURRENT_WAITS';",
@@ -65,7 +96,9 @@ for (const database of DATABASES) {
   describe(`examples/fence on a real ${database.name}`, function () {
     this.timeout(90_000);
     const right = formIn(database.file);
+    const released = { ...right, ...database.released };
     const cleanUps: (() => unknown)[] = [];
+    let open: () => Session;
     let writer: Session;
     let reader: Session;
     let observer: Session;
@@ -76,8 +109,13 @@ for (const database of DATABASES) {
       const folder = mkdtempSync(join(tmpdir(), 'seqsvr-fence-'));
       cleanUps.push(() => rmSync(folder, { recursive: true, force: true }));
       const started = await database.start({ server, client }, folder);
-      [writer, reader, observer] = [connect(client, started.args), connect(client, started.args), connect(client, started.args)];
-      cleanUps.push(() => started.stop(), writer.close, reader.close, observer.close);
+      cleanUps.push(() => started.stop());
+      open = () => {
+        const session = connect(client, started.args);
+        cleanUps.push(session.close);
+        return session;
+      };
+      [writer, reader, observer] = [open(), open(), open()];
       await observer.run(right.schema);
     });
 
@@ -90,25 +128,89 @@ for (const database of DATABASES) {
       for (const cleanUp of cleanUps.reverse()) await cleanUp();
     });
 
-    for (const isolation of ['READ COMMITTED', 'REPEATABLE READ']) {
-      it(`makes the reader wait for a writer that holds the lock, under ${isolation}`, async () => {
-        await isolate(isolation);
-        expect(await readerInBetween(right)).to.equal('read');
-      });
+    const mixtures = {
+      "today's statements": right,
+      'a writer of 0.2.0': { ...released, raise: right.raise },
+      'a reader of 0.2.0': { ...right, raise: released.raise },
+    };
+    for (const [name, form] of Object.entries(mixtures)) {
+      for (const isolation of ['READ COMMITTED', 'REPEATABLE READ']) {
+        it(`makes the reader wait for a writer that holds the lock, with ${name} under ${isolation}`, async () => {
+          await isolate(isolation);
+          expect(await readerInBetween(form)).to.equal('read');
+        });
 
-      it(`rejects a writer that the reader has overtaken, under ${isolation}`, async () => {
-        await isolate(isolation);
-        expect(await readerFirst(right)).to.equal('refused');
+        it(`rejects a writer that the reader has overtaken, with ${name} under ${isolation}`, async () => {
+          await isolate(isolation);
+          expect(await readerFirst(form)).to.equal('refused');
+        });
+
+        it(`rejects a writer that locks while the raise is not committed yet, with ${name} under ${isolation}`, async () => {
+          const late = open();
+          await late.run(`${database.setIsolation} ${isolation}; ${bind(form['create-mark'])}`);
+          await reader.run(bind(`BEGIN; ${form.raise}`));
+          const locking = late.run(bind(form.lock)).catch((error: unknown) => {
+            expect(String(error)).to.include('could not serialize access');
+            return [];
+          });
+          await untilDoneOrBlocked(locking);
+          await reader.run('COMMIT;');
+          expect(await locking).to.deep.equal([]);
+          await late.close();
+        });
+      }
+    }
+
+    it('queues a later writer behind a waiting reader', async () => {
+      expect(await laterWriter(right)).to.equal('queued');
+    });
+
+    if (database.released.lock !== undefined) {
+      it('lets a later writer overtake a waiting reader without the advisory lock', async () => {
+        expect(await laterWriter(released)).to.equal('overtook');
       });
     }
 
-    it('refuses a writer that locks while the raise is not committed yet', async () => {
-      await writer.run(bind(right['create-mark']));
-      await reader.run(bind(`BEGIN; ${right.raise}`));
-      const locking = writer.run(bind(right.lock));
-      await untilDoneOrBlocked(locking);
-      await reader.run('COMMIT;');
-      expect(await finish(right, await locking)).to.equal(false);
+    for (const mode of database.modes) {
+      it(`fails if another record has the number ${mode}`.trim(), async () => {
+        await writer.run(bind(right['create-mark'] + right.lock + right.insert));
+        const clash = await open()
+          .run(mode + bind(right.lock + right.insert, { id: "'b'" }))
+          .then(String, String);
+        expect(clash).to.match(database.clashError);
+        expect((await observer.run(bind(right.read))).join()).to.match(/^101\Wa\Whello$/);
+      });
+    }
+
+    for (const [name, form] of Object.entries({ "today's reader": right, 'a reader of 0.2.0': released })) {
+      it(`makes ${name} wait for a transaction over many counters, and refuses only a counter that was passed`, async () => {
+        const counters = await createMarks(3);
+        const { lock, insert } = database.many(right, counters);
+        const lockedCount = countRows(await writer.run(lock));
+        const reading = reader.run(bind(form.raise + form.read, { counter: counters[1]! }));
+        await untilDoneOrBlocked(reading);
+        await writer.run(bind(insert));
+        expect([lockedCount, (await reading).length]).to.deep.equal([3, 1]);
+        expect(countRows(await writer.run(`${lock} ROLLBACK;`))).to.equal(2);
+      });
+    }
+
+    it('takes the locks of many counters in one order, however the writer lists them', async () => {
+      const counters = await createMarks(2);
+      const [first, second] = counters.map((counter) => bind(right.raise, { counter, up_to: '1' }));
+      const probe = open();
+      const states: string[] = [];
+      for (const listed of [counters, [...counters].reverse()]) {
+        // The writer waits for the first counter. The probe shows whether it holds the second one meanwhile.
+        await reader.run(`BEGIN; ${first}`);
+        const locking = writer.run(`${database.many(right, listed).lock} ROLLBACK;`);
+        await untilDoneOrBlocked(locking);
+        const probing = probe.run(second!);
+        states.push(await untilDoneOrBlocked(probing, 2));
+        await reader.run('COMMIT;');
+        await Promise.all([locking, probing]);
+      }
+      expect(states[0]).to.equal(states[1]);
     });
 
     it('never lowers the mark for a reader that is behind', async () => {
@@ -124,9 +226,13 @@ for (const database of DATABASES) {
 
     for (const lock of database.weakLocks) {
       it(`misses the record with ${lock || 'no lock'}`, async () => {
-        expect(await readerInBetween({ ...right, lock: right.lock.replace(database.shareLock, lock) })).to.equal('missed');
+        expect(await readerInBetween({ ...right, lock: released.lock.replace(database.shareLock, lock) })).to.equal('missed');
       });
     }
+
+    it('misses the record if the writer takes no row lock and the reader is of 0.2.0', async () => {
+      expect(await readerInBetween({ ...right, lock: right.lock.replace(database.shareLock, ''), raise: released.raise })).to.equal('missed');
+    });
 
     it('misses the record if a missing row counts as mark 0', async () => {
       const lock = `BEGIN; SELECT 1 WHERE COALESCE((SELECT mark FROM marks WHERE counter = :counter ${database.shareLock}), 0) < :seq;`;
@@ -166,10 +272,34 @@ for (const database of DATABASES) {
       return (await observer.run(bind(right.read))).length > 0;
     }
 
-    async function untilDoneOrBlocked(running: Promise<unknown>): Promise<void> {
-      await until('the statement ends or waits for a lock', BLOCK_LIMIT_MS, async () => {
+    /** A reader waits for a first writer. Returns what a second writer does meanwhile. */
+    async function laterWriter(form: Form): Promise<string> {
+      const second = open();
+      await writer.run(bind(form['create-mark'] + form.lock));
+      const reading = reader.run(bind(form.raise + form.read));
+      await untilDoneOrBlocked(reading);
+      const locking = second.run(bind(form.lock, { seq: '102' }));
+      const state = await untilDoneOrBlocked(locking, 2);
+      await writer.run(bind(form.insert));
+      expect(await locking).to.deep.equal(['1']);
+      await second.run(bind(form.insert, { id: "'b'", seq: '102' }));
+      expect(await reading).to.have.length(1);
+      return state === 'blocked' ? 'queued' : 'overtook';
+    }
+
+    /** Returns the names of the new counters as SQL literals. */
+    async function createMarks(count: number): Promise<string[]> {
+      const counters = Array.from({ length: count }, (_, at) => `'inbox/${counterCount}/${at}'`);
+      for (const counter of counters) await writer.run(bind(right['create-mark'], { counter }));
+      return counters;
+    }
+
+    /** The statement counts as blocked once `sessionCount` sessions wait for a lock. */
+    function untilDoneOrBlocked(running: Promise<unknown>, sessionCount = 1): Promise<'done' | 'blocked'> {
+      return until('the statement ends or waits for a lock', BLOCK_LIMIT_MS, async () => {
         const [waitCount] = await observer.run(database.countLockWaits);
-        return Number(waitCount) > 0 || Promise.race([running, Promise.resolve(undefined)]);
+        if (Number(waitCount) >= sessionCount) return 'blocked';
+        return (await Promise.race([running, Promise.resolve(undefined)])) === undefined ? undefined : 'done';
       });
     }
 
@@ -177,11 +307,16 @@ for (const database of DATABASES) {
       for (const session of [writer, reader]) await session.run(`${database.setIsolation} ${level};`);
     }
 
-    function bind(sql: string): string {
-      const values: Record<string, string> = { counter: `'inbox/${counterCount}'`, id: "'a'", body: "'hello'", seq: '101', after: '0', up_to: '101' };
+    function bind(sql: string, changes: Values = {}): string {
+      const values: Values = { counter: `'inbox/${counterCount}'`, id: "'a'", body: "'hello'", seq: '101', after: '0', up_to: '101', ...changes };
       return sql.replaceAll(/:(\w+)/g, (_, name: string) => values[name] ?? expect.fail(`no parameter is called ${name}`));
     }
   });
+}
+
+/** An advisory lock returns an empty row, which does not count. */
+function countRows(rows: readonly string[]): number {
+  return rows.filter((row) => row !== '').length;
 }
 
 function outcomeOf(isStored: boolean, rowsRead: readonly string[]): string {
@@ -205,7 +340,8 @@ interface Session {
 
 /** One connection through the database's own command-line client, which exits at the first error. */
 function connect(client: string, args: readonly string[]): Session {
-  const child = spawn(client, args, { stdio: ['pipe', 'pipe', 'inherit'] });
+  const child = spawn(client, args, { stdio: 'pipe' });
+  const errors = text(child.stderr);
   const exited = once(child, 'exit');
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   return {
@@ -213,7 +349,7 @@ function connect(client: string, args: readonly string[]): Session {
       child.stdin.write(`${sql}\nSELECT '${END_OF_ANSWER}';\n`);
       const rows: string[] = [];
       for (let line = await lines.next(); line.value !== END_OF_ANSWER; line = await lines.next()) {
-        if (line.done === true) throw new Error(`${client} failed in: ${sql}`);
+        if (line.done === true) throw new Error(`${client} failed with ${await errors} in: ${sql}`);
         rows.push(line.value);
       }
       return rows;
