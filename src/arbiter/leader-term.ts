@@ -187,6 +187,8 @@ export class ArbiterTerm {
     const owners = new Set(view.ownedRanges.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []));
     const newest = [...view.allocs, ...view.draining].map(({ incarnation }) => incarnation);
     const known = new Set([...owners, ...newest]);
+    // A target may own nothing. Unless its move is cancelled, the next release would grant sections to a dead AllocSvr.
+    const targets = new Set(view.ownedRanges.flatMap(({ next }) => (next !== undefined && known.has(next) ? next : [])));
     liveness.keepOnly(known);
     this.#loads.keepOnly(known);
     for (const incarnation of this.#unusedCounts.keys()) if (!known.has(incarnation)) this.#unusedCounts.delete(incarnation);
@@ -196,7 +198,7 @@ export class ArbiterTerm {
       live,
       // Only an exit reported by the parent process skips the wait (allocation rule 27).
       expired: new Set(
-        [...owners].filter((ownerIncarnation) => view.dead.has(ownerIncarnation) || liveness.leftMs(ownerIncarnation, now, view.waitMs) === 0),
+        [...owners, ...targets].filter((incarnation) => view.dead.has(incarnation) || liveness.leftMs(incarnation, now, view.waitMs) === 0),
       ),
       silent: new Set(newest.filter((incarnation) => liveness.isSilent(incarnation, now, view.lease))),
       recentlyLive: new Set(newest.filter((incarnation) => liveness.wasRecentlyLive(incarnation, now, view.waitMs))),

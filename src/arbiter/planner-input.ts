@@ -7,7 +7,7 @@ export interface PlannerInput {
   readonly view: ClusterView;
   /** Newest incarnations, including draining ones, that renewed within the last lease period. */
   readonly live: ReadonlySet<Incarnation>;
-  /** Incarnations whose lease has certainly expired or that were reported dead. Their sections may be reassigned. */
+  /** Owners and targets of moves whose lease has certainly expired or that were reported dead. Their sections may be reassigned. */
   readonly expired: ReadonlySet<Incarnation>;
   /** Newest incarnations that missed at least two renewals. */
   readonly silent: ReadonlySet<Incarnation>;

@@ -613,6 +613,21 @@ describe('arbiter', () => {
     expect(port.decisions.at(-1)!.reason).to.match(/^called off: planned moves do not get on/);
   });
 
+  it('cancels a move to an AllocSvr whose lease has expired, also after that AllocSvr has lost its sections', async () => {
+    begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
+    await pass(WAIT_MS + LOOK_MS, a);
+    expect(port.told.slice(0, 2)).to.deep.equal(['assign 4+4 a1', 'planMove 0+4 a1']);
+    expect(port.decisions[1]!.reason).to.equal('called off: whom the sections were to go to is lost');
+  });
+
+  it('cancels a move to an AllocSvr that has no sections, once its lease has expired', async () => {
+    begin(viewOf([A, B], ownedRanges([4, a], [4, a, b])));
+    await pass(WAIT_MS - 1, a);
+    expect(port.told).to.deep.equal([]);
+    await pass(LOOK_MS, a);
+    expect(port.told[0]).to.equal('planMove 4+4 a1');
+  });
+
   it('calls no planned moves off that get on, however long they take together', async () => {
     begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
     for (const movedCount of [1, 2, 3]) {
