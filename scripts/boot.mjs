@@ -76,7 +76,7 @@ function filesOf(suite) {
 async function runTests(suite) {
   const summary = join(dist, '.test-summary');
   rmSync(summary, { force: true });
-  const files = args.some((arg) => arg.endsWith('.test.js')) ? [] : filesOf(suite);
+  const files = args.some((arg) => arg.endsWith('.test.js') && !arg.startsWith('-')) ? [] : filesOf(suite);
   const mocha = join('node_modules', 'mocha', 'bin', 'mocha.js');
   const child = spawn(process.execPath, ['--enable-source-maps', mocha, ...files, '--reporter', './test/reporter.mjs', ...args], {
     stdio: 'inherit',
