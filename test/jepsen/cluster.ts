@@ -38,6 +38,9 @@ export interface Place {
   readonly listenHost?: string;
 }
 
+/** The config keys of the ports that AllocSvrs and gateways may have beside `listen`. */
+export type ExtraPort = 'redisListen' | 'httpListen' | 'adminListen';
+
 export interface ClusterOptions {
   /** `dataDir`: where the node will have its data. */
   readonly placeOf?: (name: string, dataDir: string) => Place;
@@ -45,6 +48,10 @@ export interface ClusterOptions {
   readonly front?: (name: string, route: ProxyRoute) => Promise<void>;
   readonly stores?: number;
   readonly allocs?: number;
+  /** The number of nodes with the role `gateway`. Default 0. */
+  readonly gateways?: number;
+  /** The ports that every AllocSvr and gateway opens beside `listen`. */
+  readonly extraPorts?: readonly ExtraPort[];
   /** Laid over the config of every store: the keys of a config file. */
   readonly storeConfig?: Readonly<Record<string, unknown>>;
   readonly allocConfig?: Readonly<Record<string, unknown>>;
@@ -59,6 +66,7 @@ export class TestCluster {
   readonly #folder: string;
   readonly #nodes = new Map<string, NodeProcess>();
   readonly #addresses = new Map<string, string>();
+  readonly #extraAddresses = new Map<string, string>();
   readonly #pool = new ChannelPool({ clock: systemClock });
   readonly #storeNames: string[];
   readonly #storeConfig: Readonly<Record<string, unknown>>;
@@ -67,6 +75,7 @@ export class TestCluster {
   readonly #front: (name: string, route: ProxyRoute) => Promise<void>;
   readonly clusterId = randomBytes(16).toString('hex');
   readonly allocNames: readonly string[];
+  readonly gatewayNames: readonly string[];
   #founders: readonly object[] = [];
 
   private constructor(options: ClusterOptions) {
@@ -83,6 +92,7 @@ export class TestCluster {
     };
     this.#front = front;
     this.allocNames = namesOf('alloc', options.allocs ?? 3);
+    this.gatewayNames = namesOf('gateway', options.gateways ?? 0);
   }
 
   /** Resolves once every section has an owner that serves, and every AllocSvr has a share. Leaves nothing behind when that fails. */
@@ -222,16 +232,18 @@ export class TestCluster {
     await Promise.all(this.#running().map((node) => node.stop('SIGKILL')));
   }
 
-  /** A clean stop of everything, AllocSvrs first. Returns what each process ended with: 0 when it was content. */
+  /** A clean stop of everything, stores last. Returns what each process ended with: 0 when it was content. */
   async stopAll(): Promise<ReadonlyMap<string, number | string | null>> {
     const ends = new Map<string, number | string | null>();
-    for (const names of [this.allocNames, this.storeNames]) {
+    for (const names of [this.gatewayNames, this.allocNames, this.storeNames]) {
       await Promise.all(names.map(async (name) => void ends.set(name, await this.#node(name).stop('SIGTERM'))));
     }
     return ends;
   }
 
-  addressOf(name: string): string {
+  /** The address of a node's gRPC port, or of one of its extra ports. */
+  addressOf(name: string, port?: ExtraPort): string {
+    if (port !== undefined) return this.#extraAddresses.get(`${name} ${port}`) ?? fail(`${name} has no ${port}`);
     return this.#addresses.get(name) ?? fail(`no node is called ${name}`);
   }
 
@@ -366,8 +378,8 @@ export class TestCluster {
     }
   }
 
-  async #layOut({ storeConfig, allocConfig }: ClusterOptions): Promise<void> {
-    const ports = await freePorts(this.storeNames.length * 4 + this.allocNames.length * 2);
+  async #layOut({ storeConfig, allocConfig, extraPorts = [] }: ClusterOptions): Promise<void> {
+    const ports = await freePorts(this.storeNames.length * 4 + (this.allocNames.length + this.gatewayNames.length) * 2);
     const doorOf = (name: string): Promise<Door> => this.#doorOf(name, ports.splice(0, 2));
     const cluster = this.clusterId;
     const doors = await Promise.all(this.storeNames.map(async (name) => ({ name, api: await doorOf(name), peer: await doorOf(name) })));
@@ -396,9 +408,33 @@ export class TestCluster {
         ...(address !== listen && { advertise: address }),
         dataDir: this.dataDirOf(name),
         stores: members.map(({ address }) => address),
+        ...(await this.#openExtraPorts(name, extraPorts)),
         ...allocConfig,
       });
     }
+    for (const name of this.gatewayNames) {
+      const { address, listen } = await doorOf(name);
+      this.#add(name, address, {
+        role: 'gateway',
+        name,
+        cluster,
+        listen,
+        ...(address !== listen && { advertise: address }),
+        endpoints: this.endpoints,
+        ...(await this.#openExtraPorts(name, extraPorts)),
+      });
+    }
+  }
+
+  /** Returns the lines of the node's config. */
+  async #openExtraPorts(name: string, extraPorts: readonly ExtraPort[]): Promise<Record<string, string>> {
+    const config: Record<string, string> = {};
+    for (const port of extraPorts) {
+      const { address, listen } = await this.#doorOf(name, await freePorts(2));
+      this.#extraAddresses.set(`${name} ${port}`, address);
+      config[port] = listen;
+    }
+    return config;
   }
 
   /** Of the two ports the second is for what stands before the node, when something does. */

@@ -28,6 +28,11 @@ export async function freePorts(count: number): Promise<number[]> {
   }
 }
 
+/** The port of `host:port`. */
+export function portOf(address: string): number {
+  return Number(address.slice(address.lastIndexOf(':') + 1));
+}
+
 /** Undefined when the port is taken. */
 function listen(port: number): Promise<Server | undefined> {
   return new Promise((resolve) => {

@@ -8,7 +8,7 @@ import type { Rivals } from './stage.js';
 import { residentBytesOfSystem, type RivalSystem, type Target } from './system.js';
 import type { OurCluster } from './systems/ours.js';
 import { UIDS_PER_SECTION } from './systems/ours.js';
-import { runRedisBenchmark } from './systems/redis-benchmark.js';
+import { redisBenchmarkOf } from './systems/redis-benchmark.js';
 import type { Uids } from './uids.js';
 
 const WARM_UP_SHARE = 1 / 3;
@@ -95,7 +95,7 @@ function redisBenchmark(fsync: string, system: NonNullable<Rivals['everysec']>):
     work: 'frames',
     name: `redis-benchmark ${fsync}`,
     system,
-    run: (seconds) => runRedisBenchmark(system, { program, pipeline: FRAME, seconds }),
+    run: redisBenchmarkOf(system, { program, connections: FRAMES_AT_ONCE, pipeline: FRAME, keys: 1_000_000 }),
   };
 }
 

@@ -11,6 +11,7 @@ const POSTGRES_FOLDER = '/usr/lib/postgresql';
 export const PACKAGES = {
   redis: 'redis-server',
   'redis-benchmark': 'redis-tools',
+  wrk: 'wrk',
   etcd: 'etcd-server',
   postgres: 'postgresql',
   gcc: 'gcc',

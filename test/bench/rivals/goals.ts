@@ -1,6 +1,7 @@
 import { type Spread, spreadOf } from '../figures.js';
+import { IDLE_CONNECTIONS } from './gateway-costs.js';
 import { GROWTH_FACTOR } from './growth.js';
-import { type Cost, type Growth, ratioOf, type Results, type Row, type WireLatency } from './results.js';
+import { type Cost, costRatioOf, type Growth, ratioOf, type Results, type Row, type WireLatency } from './results.js';
 import { showNumber, showSpread } from './show.js';
 import { ARRIVALS } from './wire/latency.js';
 
@@ -44,6 +45,12 @@ const RAISE_BY = 10_000;
 const ENTRIES_IDLE = 5;
 /** Linear growth lies exactly on the factor, so a tenth is allowed for noise. */
 const GROWTH_MAX = GROWTH_FACTOR * 1.1;
+const GATEWAY_GOALS = [
+  { goal: 13, load: 'INCR -P 1', baseline: "redis-server's", ownerMax: 1.35, forwardedMax: 2.8 },
+  { goal: 13, load: 'INCR -P 16', baseline: "redis-server's", ownerMax: 0.9, forwardedMax: 2 },
+  { goal: 14, load: 'HTTP', baseline: "a bare echo's", ownerMax: 1.5, forwardedMax: 2 },
+] as const;
+const IDLE_CONNECTIONS_MAX_MB = 100;
 
 /** The goals of the project, judged by medians of ratios within one run. */
 export function verdictsOf(results: Results): readonly Verdict[] {
@@ -83,6 +90,11 @@ export function verdictsOf(results: Results): readonly Verdict[] {
     atLeast(10, 'key().next(): operations/s over next(uid)', 0.7, ratioOf(measurements, 'opsPerSecond', KEYS, OURS)),
     atLeast(11, 'write(): operations/s over next()', 0.3, ratioOf(measurements, 'opsPerSecond', WRITE, OURS)),
     ...['uids', 'sections', 'clients', 'AllocSvrs'].map((dimension) => growthVerdict(results, dimension)),
+    ...GATEWAY_GOALS.flatMap(({ goal, load, baseline, ownerMax, forwardedMax }) => [
+      atMost(goal, `${load} at the owner: server CPU over ${baseline}`, ownerMax, costRatioOf(results, load, 'at the owner')),
+      atMost(goal, `${load} forwarded: server CPU over ${baseline}`, forwardedMax, costRatioOf(results, load, 'forwarded by a gateway')),
+    ]),
+    ...['redis', 'http'].map((protocol) => idleConnectionsVerdict(results, protocol)),
   ];
 }
 
@@ -134,6 +146,17 @@ function memoryVerdict({ memory }: Results): Verdict {
         ? ''
         : `${showNumber(memory.bytesPerUid, 2)} bytes (resident: ${showNumber(memory.residentBytesPerUid, 2)}), over ${showNumber(memory.touchedUids, 0)} uids`,
     isReached: memory === undefined ? undefined : memory.bytesPerUid <= BYTES_PER_UID_MAX,
+  };
+}
+
+function idleConnectionsVerdict({ idleConnections }: Results, protocol: string): Verdict {
+  const idle = idleConnections.find((one) => one.protocol === protocol);
+  return {
+    goal: 15,
+    words: `resident memory of ${showNumber(IDLE_CONNECTIONS, 0)} idle ${protocol} connections`,
+    target: `< ${IDLE_CONNECTIONS_MAX_MB} MB`,
+    figure: idle === undefined ? '' : `${showNumber(idle.residentBytes / 1e6, 0)} MB (heap and buffers: ${showNumber(idle.bytes / 1e6, 0)})`,
+    isReached: idle === undefined ? undefined : idle.residentBytes < IDLE_CONNECTIONS_MAX_MB * 1e6,
   };
 }
 

@@ -15,6 +15,9 @@ export const PARTS = [
   'workers',
   'growth',
   'tools',
+  'redis',
+  'http',
+  'connections',
 ] as const;
 export type Part = (typeof PARTS)[number];
 
@@ -41,7 +44,7 @@ const FULL = { rounds: 5, seconds: 1.5, openSeconds: 2, touchedUids: 10_000_000 
 /** Under a minute, start and end included: for a look, not for a claim. */
 const QUICK = { rounds: 1, seconds: 0.5, openSeconds: 0.5, touchedUids: 2_000_000 };
 /** These parts do not fit into that minute: they open 10,000 sections or start clusters of their own. */
-export const LEFT_OUT_IF_QUICK: readonly Part[] = ['open', 'scale', 'workers', 'growth'];
+export const LEFT_OUT_IF_QUICK: readonly Part[] = ['open', 'scale', 'workers', 'growth', 'redis', 'http', 'connections'];
 
 export const USAGE = `usage: npm run bench [-- OPTION...]
   --quick            under a minute: ${QUICK.rounds} round of ${QUICK.seconds} s; without ${LEFT_OUT_IF_QUICK.join(', ')}, unless --only names them
@@ -49,6 +52,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
   --seconds S        how long each measurement takes; ${FULL.seconds} unless given (on the wire: ${FULL.openSeconds})
   --only NAME[,...]  some parts: ${PARTS.join(', ')}
                      open is the latency on the wire; it needs gcc, tcpdump and the privilege to capture
+                     redis and http are the cost of those ports; connections is the memory of idle ones
   --json FILE        writes the raw numbers there
   --profile          profiles the AllocSvr and the client, and prints where their time went: by group (needs perf) and by function
   --install          installs Debian's packages of the rivals first, as root

@@ -1,7 +1,7 @@
 import { spreadOf } from '../figures.js';
 import { growthOf, growthVerdict, verdictsOf } from './goals.js';
 import { GROWTH_FACTOR } from './growth.js';
-import { type Cost, type ToolRun, ratioOf, type Results, type Row, spreadOfRow } from './results.js';
+import { type Cost, costRatioOf, type ToolRun, ratioOf, type Results, type Row, spreadOfRow } from './results.js';
 import type { Work } from './figures.js';
 import { aligned, showFixed, showNumber, showSpread } from './show.js';
 
@@ -36,6 +36,7 @@ const WIRE_COLUMNS = [
 const GROWTH_COLUMNS = ['how cost grows', 'size', 'server CPU ms', 'x', 'elapsed ms', 'x', 'memory MiB', 'x', 'verdict'];
 const SCALE_COLUMNS = ['scaling', 'size', 'ops/s', 'StoreSvr entries/s', 'rate / 10,000'];
 const WORKER_COLUMNS = ['workers of one host', 'load', 'ops/s', 'p99 ms', 'AllocSvrs us/op', 'StoreSvrs us/op', 'busiest does'];
+const GATEWAY_COLUMNS = ['50 connections', 'where', 'ops/s', 'p99 ms', 'server us/op', 'CPU over the baseline'];
 /** What each work is, for people. */
 const WORDS: Readonly<Record<Work, string>> = {
   next: 'next(), 256 callers',
@@ -57,6 +58,7 @@ export function report(results: Results): string {
     results.workerRuns.length === 0 ? [] : aligned([WORKER_COLUMNS, ...workerRows(results)], 2),
     results.growths.length === 0 ? [] : aligned([GROWTH_COLUMNS, ...growthRows(results)], 1),
     results.toolRuns.length === 0 ? [] : aligned([['command', 'ms'], ...toolRows(results)], 1),
+    results.gatewayCosts.length === 0 ? [] : aligned([GATEWAY_COLUMNS, ...gatewayRows(results)], 2),
     goalLines(results),
   ];
   return blocks
@@ -152,6 +154,18 @@ function growthRows(results: Results): readonly (readonly string[])[] {
 function toolRows({ toolRuns }: Results): readonly (readonly string[])[] {
   const row = (command: string, figure: keyof ToolRun): string[] => [command, showSpread(spreadOf(toolRuns.map((run) => run[figure])), 0)];
   return [row('node -e 0', 'nodeMs'), row('seqctl version', 'versionMs'), row('seqctl seq next', 'nextMs')];
+}
+
+function gatewayRows(results: Results): readonly (readonly string[])[] {
+  const { gatewayCosts } = results;
+  const keys = new Map(gatewayCosts.map(({ load, place }) => [`${load} ${place}`, { load, place }]));
+  return [...keys.values()].map(({ load, place }) => {
+    const own = gatewayCosts.filter((one) => one.load === load && one.place === place);
+    const of = (figure: 'opsPerSecond' | 'p99Ms' | 'serverCpuUs', digits: number): string =>
+      showSpread(spreadOf(own.map((one) => one[figure])), digits);
+    const ratio = place === 'baseline' ? '' : showSpread(costRatioOf(results, load, place), 2);
+    return [load, place, of('opsPerSecond', 0), of('p99Ms', 2), of('serverCpuUs', 2), ratio];
+  });
 }
 
 function goalLines(results: Results): readonly string[] {

@@ -99,6 +99,25 @@ export interface ToolRun {
   readonly nextMs: number;
 }
 
+export type GatewayLoad = 'INCR -P 1' | 'INCR -P 16' | 'HTTP';
+/** Where a load is sent. The baseline is Redis, or a bare HTTP server. */
+export type Place = 'baseline' | 'at the owner' | 'forwarded by a gateway' | 'at one of three AllocSvrs';
+
+/** One round of a load on the Redis or HTTP port. */
+export interface GatewayCost extends Figures {
+  readonly load: GatewayLoad;
+  readonly place: Place;
+  readonly round: number;
+}
+
+/** What 10,000 idle connections add to a server, after a garbage collection. */
+export interface IdleConnections {
+  readonly protocol: 'redis' | 'http';
+  /** Heap and buffers. */
+  readonly bytes: number;
+  readonly residentBytes: number;
+}
+
 /** Everything that one run measured. */
 export interface Results {
   readonly measurements: readonly Measurement[];
@@ -110,6 +129,8 @@ export interface Results {
   readonly workerRuns: readonly WorkerRun[];
   readonly growths: readonly Growth[];
   readonly toolRuns: readonly ToolRun[];
+  readonly gatewayCosts: readonly GatewayCost[];
+  readonly idleConnections: readonly IdleConnections[];
 }
 
 /** A row of the table. */
@@ -142,6 +163,15 @@ export function ratioOf(measurements: readonly Measurement[], figure: keyof Figu
         return Number.isFinite(ratio) ? [ratio] : [];
       }),
   );
+}
+
+/** Divides the server CPU at a place by that of the baseline under the same load, round by round. */
+export function costRatioOf({ gatewayCosts }: Results, load: GatewayLoad, place: Place): Spread | undefined {
+  const at = (where: Place) => gatewayCosts.filter((one) => one.load === load && one.place === where);
+  const ratios = at(place).flatMap((ours) =>
+    at('baseline').flatMap((base) => (base.round === ours.round ? [ours.serverCpuUs / base.serverCpuUs] : [])),
+  );
+  return spreadOf(ratios.filter(Number.isFinite));
 }
 
 function isOf({ work, system }: Row, row: Row): boolean {

@@ -8,9 +8,10 @@ import { PARTS, parseOptions } from './options.js';
 import { namerOf, parseSamples } from './profile-groups.js';
 import { topFramesOf } from './profile.js';
 import { report } from './report.js';
-import { ratioOf, type Results, type WireLatency } from './results.js';
+import { type GatewayLoad, type Place, ratioOf, type Results, type WireLatency } from './results.js';
 import { aligned, showSpread } from './show.js';
 import { parseBenchmark } from './systems/redis-benchmark.js';
+import { parseWrk } from './systems/wrk.js';
 import { countOf, drawerOf, uidAt } from './uids.js';
 
 describe('bench', () => {
@@ -30,6 +31,8 @@ describe('bench', () => {
       workerRuns: [],
       growths: [],
       toolRuns: [],
+      gatewayCosts: [],
+      idleConnections: [],
       ...some,
     };
   };
@@ -52,7 +55,7 @@ describe('bench', () => {
   });
 
   it('judges every goal of the project, its bound included, and says what was not measured', () => {
-    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(32).fill(undefined));
+    expect(verdictsOf(results({})).map(({ isReached }) => isReached)).to.deep.equal(Array(40).fill(undefined));
     const next = (ops: number, p99Ms: number, serverCpuUs: number): Partial<Results> => ({
       measurements: [
         one('next', 'ours', 0, { opsPerSecond: ops, p99Ms, serverCpuUs }),
@@ -127,6 +130,35 @@ describe('bench', () => {
     const cases = [grown(11, 11), grown(11.1, 1), grown(1, 11.1), grown(1, 99, -1)];
     expect(cases.map((some) => reached(some, 12)[0])).to.deep.equal([true, false, false, undefined]);
     expect(report(results(grown(12, 1))).split('\n')[1]).to.match(/^uids +5 -> 50 +1\.0 -> 12\.0 +12\.0 .* FAIL$/);
+  });
+
+  it('judges the cost of a port by the baseline of the same load and round', () => {
+    const cost = (load: GatewayLoad, place: Place, round: number, serverCpuUs: number) => ({
+      ...one('next', '', round, { serverCpuUs }),
+      load,
+      place,
+    });
+    const gatewayCosts = [
+      cost('INCR -P 1', 'baseline', 0, 10),
+      cost('INCR -P 1', 'baseline', 1, 1),
+      cost('INCR -P 1', 'at the owner', 0, 13.5),
+      cost('INCR -P 1', 'forwarded by a gateway', 0, 29),
+      cost('INCR -P 16', 'at the owner', 0, 1),
+    ];
+    expect(reached({ gatewayCosts }, 13)).to.deep.equal([true, false, undefined, undefined]);
+    expect(reached({ idleConnections: [{ protocol: 'http', bytes: 1, residentBytes: 100e6 }] }, 15)).to.deep.equal([undefined, false]);
+  });
+
+  it("reads wrk's totals, and refuses a run with failed requests", () => {
+    expect(parseWrk('Requests/sec: 1\ntotals 4000 0 2000000 500 2000 3000\n')).to.deep.equal({
+      opCount: 4_000,
+      opsPerSecond: 2_000,
+      p50Ms: 0.5,
+      p99Ms: 2,
+      p999Ms: 3,
+    });
+    expect(() => parseWrk('totals 4000 7 2000000 500 2000 3000')).to.throw('wrk finished 4000 requests, and 7 failed');
+    expect(() => parseWrk('unable to connect')).to.throw('unable to connect');
   });
 
   it('prints a row for each system, ours first, with what ours is of it, and a line for each goal', () => {
@@ -274,7 +306,7 @@ describe('bench', () => {
     expect(parseOptions([])?.parts).to.deep.equal(new Set(PARTS));
     expect(parseOptions([])).to.deep.include({ rounds: 5, seconds: 1.5, openSeconds: 2, touchedUids: 10_000_000, json: undefined });
     expect(() => parseOptions(['--only', 'nxt'])).to.throw(
-      "--only must name some of next, keys, write, frames, unary, etcd, postgres, open, scale, memory, workers, growth, tools, got 'nxt'",
+      "--only must name some of next, keys, write, frames, unary, etcd, postgres, open, scale, memory, workers, growth, tools, redis, http, connections, got 'nxt'",
     );
     expect(() => parseOptions(['--rounds', '0'])).to.throw('--rounds must be a whole number in [1, 100], got 0');
     expect(() => parseOptions(['--seconds', 'x'])).to.throw('--seconds must be in [0.1, 600], got x');

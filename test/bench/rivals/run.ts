@@ -4,13 +4,14 @@ import { type Cell, cellsOf, measure } from './cells.js';
 import type { ClientMachine } from './client/client-machine.js';
 import type { Measurement } from './figures.js';
 import { measureMemory, memoryEnv } from './memory.js';
+import { measureGatewayCosts, measureIdleConnections, type Protocol } from './gateway-costs.js';
 import { measureGrowth } from './growth.js';
 import { measureIdle } from './idle.js';
 import { PACKAGES } from './find-program.js';
 import type { Part } from './options.js';
 import { profileGroups, removeSymbolFiles } from './profile-groups.js';
 import { profiledEnv, toggleProfile } from './profile.js';
-import type { Growth, Idle, Memory, Results, Scaling, Takeover, ToolRun, WireLatency, WorkerRun } from './results.js';
+import type { GatewayCost, Growth, Idle, IdleConnections, Memory, Results, Scaling, Takeover, ToolRun, WireLatency, WorkerRun } from './results.js';
 import { measureScaling, openSections, sectionCells } from './scaling.js';
 import { showFixed, showNumber } from './show.js';
 import type { Rivals, Stage } from './stage.js';
@@ -23,7 +24,7 @@ import { measureWorkerHost, WORKER_COUNTS } from './workers.js';
 /** Each cell runs once before the rounds to get its code compiled. Unary calls are few, so they need longer. */
 const UNARY_HEAT_UP_FACTOR = 3;
 /** These parts do not use the cluster of the rounds. */
-const OWN_CLUSTERS: readonly Part[] = ['memory', 'workers', 'open', 'growth', 'tools'];
+const OWN_CLUSTERS: readonly Part[] = ['memory', 'workers', 'open', 'growth', 'tools', 'redis', 'http', 'connections'];
 /** No goal rests on the workers, so they get fewer rounds. */
 const WORKER_ROUNDS_MAX = 3;
 
@@ -46,6 +47,8 @@ class Run {
   readonly #workerRuns: WorkerRun[] = [];
   readonly #growths: Growth[] = [];
   readonly #toolRuns: ToolRun[] = [];
+  readonly #gatewayCosts: GatewayCost[] = [];
+  readonly #idleConnections: IdleConnections[] = [];
   #memory: Memory | undefined;
   #takeover: Takeover | undefined;
   #idle: Idle | undefined;
@@ -70,6 +73,10 @@ class Run {
       }
     });
     await this.#alone('tools', async () => this.#toolRuns.push(...(await measureTools(this.#stage))));
+    for (const protocol of ['redis', 'http'] as const) {
+      await this.#alone(protocol, () => this.#gatewayPart(protocol));
+      await this.#alone('connections', async () => this.#idleConnections.push(await measureIdleConnections(this.#stage, protocol)));
+    }
     const client = await this.#stage.startClient(options);
     this.#cleanUpAfter(client.pid);
     // Memory is not a matter of time, so it is measured while everything else starts.
@@ -87,6 +94,8 @@ class Run {
         workerRuns,
         growths: this.#growths,
         toolRuns: this.#toolRuns,
+        gatewayCosts: this.#gatewayCosts,
+        idleConnections: this.#idleConnections,
       },
       failedCount: this.#failedCount,
     };
@@ -130,6 +139,16 @@ class Run {
           );
         }
       }
+    }
+  }
+
+  async #gatewayPart(protocol: Protocol): Promise<void> {
+    for await (const cost of measureGatewayCosts(this.#stage, protocol)) {
+      this.#gatewayCosts.push(cost);
+      console.log(
+        `round ${cost.round + 1}  ${cost.load.padEnd(10)}  ${cost.place.padEnd(25)}  ${showNumber(cost.opsPerSecond, 0).padStart(9)}/s  ` +
+          `server ${showFixed(cost.serverCpuUs, 2).padStart(7)} us/op`,
+      );
     }
   }
 

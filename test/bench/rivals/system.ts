@@ -36,6 +36,12 @@ export interface RivalSystem {
   stop(): Promise<void>;
 }
 
+/** A port on loopback, and the processes that work for its requests. */
+export interface Server {
+  readonly port: number;
+  readonly pids: readonly number[];
+}
+
 /** Time on a processor of all processes of a system, in us. */
 export function cpuMicrosOfSystem({ pids }: Pick<RivalSystem, 'pids'>): number {
   return cpuMicrosOf(pids.flatMap(familyOf));

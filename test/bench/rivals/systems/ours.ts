@@ -1,11 +1,11 @@
 import { systemClock } from '../../../../src/base/clock.js';
 import { ChannelPool } from '../../../../src/rpc/client/channel-pool.js';
 import { PlacementServiceService } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
-import { TestCluster } from '../../../jepsen/cluster.js';
-import { freePorts } from '../../../jepsen/ports.js';
+import { type ExtraPort, TestCluster } from '../../../jepsen/cluster.js';
+import { portOf } from '../../../jepsen/ports.js';
 import { pause, until } from '../../../jepsen/until.js';
 import { metricOf } from '../../metric.js';
-import type { RivalSystem, Target } from '../system.js';
+import type { RivalSystem, Server, Target } from '../system.js';
 
 /** The article's section. */
 export const UIDS_PER_SECTION = 100_000;
@@ -23,6 +23,10 @@ export interface OurOptions {
   readonly stores: number;
   /** Default 1. */
   readonly allocs?: number;
+  /** Default 0. */
+  readonly gateways?: number;
+  /** Opened beside the admin port. */
+  readonly extraPorts?: readonly ExtraPort[];
   /** Default SECTIONS. */
   readonly sections?: number;
   /** Added to the environment of each AllocSvr. */
@@ -32,7 +36,6 @@ export interface OurOptions {
 /** The real cluster: StoreSvrs on disk and AllocSvrs, each a process of the program as it ships. */
 export class OurCluster {
   readonly #cluster: TestCluster;
-  readonly #adminAddresses = new Map<string, string>();
   readonly #pool = new ChannelPool({ clock: systemClock });
   readonly #sectionCount: number;
   #isStopped = false;
@@ -42,21 +45,18 @@ export class OurCluster {
     this.#sectionCount = sectionCount;
   }
 
-  static async start({ folder, stores, allocs = 1, sections = SECTIONS, allocEnv = {} }: OurOptions): Promise<OurCluster> {
-    const ports = await freePorts(allocs);
+  static async start(options: OurOptions): Promise<OurCluster> {
+    const { folder, stores, allocs = 1, gateways = 0, extraPorts = [], sections = SECTIONS, allocEnv = {} } = options;
     const cluster = await TestCluster.prepare({
       stores,
       allocs,
+      gateways,
+      extraPorts: ['adminListen', ...extraPorts],
       storeConfig: { geometry: { firstUid: 0, lastUid: sections * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION }, keySlots: 2 ** 26 },
       parentFolder: folder,
       placeOf: (name) => ({ host: '127.0.0.1', env: name.startsWith('alloc') ? allocEnv : {} }),
     });
     const ours = new OurCluster(cluster, sections);
-    for (const [at, name] of cluster.allocNames.entries()) {
-      const adminListen = `127.0.0.1:${ports[at]}`;
-      ours.#adminAddresses.set(name, adminListen);
-      cluster.editConfig(name, (config) => ({ ...config, adminListen }));
-    }
     try {
       await cluster.startAll();
       return ours;
@@ -70,6 +70,12 @@ export class OurCluster {
   /** As one of the systems, reached in one of its ways. */
   as(name: string, target: Target): RivalSystem {
     return { name, target, pids: this.pids, isShared: false, stop: () => this.stop() };
+  }
+
+  /** A port of a node. Its processes leave out the gateways that a request to it does not pass. */
+  serverOf(node: string, port: ExtraPort): Server {
+    const unused = this.#cluster.gatewayNames.filter((name) => name !== node).map((name) => this.#cluster.pidOf(name));
+    return { port: portOf(this.#cluster.addressOf(node, port)), pids: this.pids.filter((pid) => !unused.includes(pid)) };
   }
 
   get endpoints(): readonly string[] {
@@ -117,6 +123,16 @@ export class OurCluster {
     await (await this.#leader()).call(PlacementServiceService.pinSections, request, { timeoutMs: ADMIN_LIMIT_MS });
   }
 
+  /** Waits until the AllocSvrs own about equal shares of the sections of keys. */
+  async untilKeysSpread(): Promise<void> {
+    const { allocNames } = this.#cluster;
+    await until('the keys are spread evenly', SPREAD_LIMIT_MS, async () => {
+      const owned = await Promise.all(allocNames.map((name) => this.#cluster.sectionsOf(name, name)));
+      const shares = owned.map((sections) => sections.filter((section) => section >= this.#sectionCount).length);
+      return Math.min(...shares) >= EVEN_SHARE * Math.max(...shares, 1) || undefined;
+    });
+  }
+
   /** Plans a move and waits until the successor owns the section. */
   async move(section: number, toAllocId: string): Promise<void> {
     const leader = await this.#leader();
@@ -149,6 +165,6 @@ export class OurCluster {
   }
 
   #metricsUrlOf(alloc: string): string {
-    return `http://${this.#adminAddresses.get(alloc)}/metrics`;
+    return `http://${this.#cluster.addressOf(alloc, 'adminListen')}/metrics`;
   }
 }

@@ -1,32 +1,39 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import type { Figures } from '../figures.js';
-import { cpuMicrosOfSystem } from '../system.js';
-import type { RedisSystem } from './redis.js';
+import { cpuMicrosOfSystem, type Server } from '../system.js';
 
-const CONNECTIONS = 16;
-const KEYS = 1_000_000;
 const RUN_LIMIT_MS = 120_000;
-/** How many it does to find out how many it does in a second. */
-const TRIAL_OPS = 200_000;
+/** The length of the first run, in pipelines for each connection. */
+const TRIAL_PIPELINES = 100;
 
 export interface BenchmarkOptions {
   readonly program: string;
+  readonly connections: number;
+  /** INCRs in flight on each connection. */
   readonly pipeline: number;
-  readonly seconds: number;
+  readonly keys: number;
 }
 
-/** Redis' own C client at 16 connections, each with `pipeline` INCRs of random keys under way. */
-export async function runRedisBenchmark(system: RedisSystem, { program, pipeline, seconds }: BenchmarkOptions): Promise<Figures> {
-  const { opsPerSecond: trial } = await run(program, system.port, pipeline, TRIAL_OPS);
-  const opCount = Math.max(TRIAL_OPS, Math.round(trial * seconds));
-  const before = cpuMicrosOfSystem(system);
-  const outcome = await run(program, system.port, pipeline, opCount);
-  return { ...outcome, opCount, serverCpuUs: (cpuMicrosOfSystem(system) - before) / opCount, clientCpuUs: Number.NaN };
+/**
+ * Returns a load of INCRs on random keys by Redis' own C client, which fails at the first error reply. The program takes a
+ * count and no duration, so each run is sized by the rate of the previous one.
+ */
+export function redisBenchmarkOf(server: Server, options: BenchmarkOptions): (seconds: number) => Promise<Figures> {
+  const trialCount = options.connections * options.pipeline * TRIAL_PIPELINES;
+  let rate: number | undefined;
+  return async (seconds) => {
+    rate ??= (await run(server.port, options, trialCount)).opsPerSecond;
+    const opCount = Math.max(trialCount, Math.round(rate * seconds));
+    const before = cpuMicrosOfSystem(server);
+    const outcome = await run(server.port, options, opCount);
+    rate = outcome.opsPerSecond;
+    return { ...outcome, opCount, serverCpuUs: (cpuMicrosOfSystem(server) - before) / opCount, clientCpuUs: Number.NaN };
+  };
 }
 
-async function run(program: string, port: number, pipeline: number, opCount: number): Promise<BenchmarkOutput> {
-  const flags = { '-p': port, '-c': CONNECTIONS, '-P': pipeline, '-r': KEYS, '-n': opCount, '--precision': 3 };
+async function run(port: number, { program, connections, pipeline, keys }: BenchmarkOptions, opCount: number): Promise<BenchmarkOutput> {
+  const flags = { '-p': port, '-c': connections, '-P': pipeline, '-r': keys, '-n': opCount, '--precision': 3 };
   const args = Object.entries(flags).flatMap(([flag, value]) => [flag, String(value)]);
   const { stdout } = await promisify(execFile)(program, [...args, 'incr', 'uid:__rand_int__'], { timeout: RUN_LIMIT_MS });
   return parseBenchmark(stdout);

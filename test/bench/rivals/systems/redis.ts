@@ -1,4 +1,4 @@
-import { mkdirSync } from 'node:fs';
+import { mkdtempSync } from 'node:fs';
 import { join } from 'node:path';
 import { Redis } from 'ioredis';
 import { freePorts } from '../../../jepsen/ports.js';
@@ -18,8 +18,7 @@ export interface RedisSystem extends RivalSystem {
 /** One redis-server with an append-only file. It never rewrites that file here: a rewrite would take a processor from it. */
 export async function startRedis(program: string, folder: string, fsync: Fsync): Promise<RedisSystem> {
   const [port = 0] = await freePorts(1);
-  const dataDir = join(folder, `redis-${fsync}`);
-  mkdirSync(dataDir);
+  const dataDir = mkdtempSync(join(folder, `redis-${fsync}-`));
   const settings = { port, bind: '127.0.0.1', dir: dataDir, save: '', appendonly: 'yes', appendfsync: fsync, 'auto-aof-rewrite-percentage': 0 };
   const server = new GuardedProcess({
     program,
