@@ -19,6 +19,7 @@ import { grpcTransport, type Transport } from '../rpc/transport.js';
 import { StoreClient } from '../store/client/client.js';
 import type { ExchangeStats } from './api/exchange-stream.js';
 import { type AdvanceLimits, callerQuotas, type QuotaLimits } from './api/limits.js';
+import type { LocalOwner } from './api/local.js';
 import { AllocService } from './api/service.js';
 import { DEFAULT_RAISE_AHEAD_MS } from './counters/preallocator.js';
 import type { AllocEvent } from './events.js';
@@ -154,6 +155,10 @@ export class AllocServer {
   /** For metrics and probes only. Never serve calls through it. */
   get node(): AllocNode {
     return this.#node;
+  }
+
+  get local(): LocalOwner {
+    return this.#service.local;
   }
 
   /** Charges a call that arrived on another listener. See AllocService.charge(). */

@@ -1,16 +1,14 @@
 import type { AllocEvent } from '../alloc/events.js';
 import { AllocServer } from '../alloc/server.js';
 import { optional } from '../base/errors.js';
-import { EventThrottle, observeAll, type Observer } from '../base/observer.js';
-import { SeqClient } from '../client/client.js';
+import { observeAll } from '../base/observer.js';
 import type { AllocConfig } from '../config/config.js';
-import type { Backend } from '../gateway/endpoints.js';
-import { type GatewayEvent, HttpGateway } from '../gateway/server.js';
+import type { Backend } from '../gateway/backend.js';
 import { ActiveAlarms } from '../model/alarms.js';
-import { withoutQuota } from '../rpc/transport.js';
 import { eventLogger, type LogLevel } from '../telemetry/log.js';
 import { withAdmin } from './admin.js';
 import { allocAlarms } from './alarms.js';
+import { gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
 import type { ProcessContext, Running } from './process.js';
 import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
 import { allocTelemetry, type AllocTelemetry } from './telemetry.js';
@@ -45,9 +43,6 @@ export const ALLOC_LEVELS = {
   fatal: 'fatal',
 } as const satisfies { readonly [Type in AllocEvent['type']]?: LogLevel };
 
-/** A running AllocSvr, with the methods that its gateway needs. */
-interface RunningAlloc extends Running, Pick<Backend, 'table' | 'charge'> {}
-
 /** The composition root of an AllocSvr: wires it to the clock, randomness and log of the process. */
 export function serveAlloc(config: AllocConfig, context: ProcessContext): Promise<Running> {
   const security = nodeSecurity(config.tls, context);
@@ -56,7 +51,7 @@ export function serveAlloc(config: AllocConfig, context: ProcessContext): Promis
 
 function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
   const { adminListen } = config;
-  if (adminListen === undefined) return startWithGateway(config, context, security);
+  if (adminListen === undefined) return startWithGateways(config, context, security);
   const telemetry = allocTelemetry({ version: programVersion(), clock: context.clock, certificatesLeft: security.certificatesLeft });
   return withAdmin({
     address: adminListen,
@@ -64,21 +59,24 @@ function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: 
     telemetry,
     context,
     security: security.callers,
-    start: () => startWithGateway(config, context, security, telemetry),
+    start: () => startWithGateways(config, context, security, telemetry),
   });
 }
 
-function startWithGateway(config: AllocConfig, context: ProcessContext, security: NodeSecurity, telemetry?: AllocTelemetry): Promise<Running> {
-  const start = (): Promise<RunningAlloc> => startAlloc(config, context, security, telemetry);
-  if (config.httpListen === undefined) return start();
-  return withGateway({
-    address: config.httpListen,
-    context,
-    security,
-    observe: (event) => telemetry?.observeGateway(event),
-    watch: (gateway) => telemetry?.watchGateway(gateway),
-    watchClient: (client) => telemetry?.watchClient(client),
-    start,
+function startWithGateways(config: AllocConfig, context: ProcessContext, security: NodeSecurity, telemetry?: AllocTelemetry): Promise<Running> {
+  const host = { context, security, telemetry };
+  const ports = gatewayPortsOf(config, host);
+  if (ports.length === 0) return startAlloc(config, context, security, telemetry);
+  return withGateways({ ports, log: context.log }, async () => {
+    const running = await startAlloc(config, context, security, telemetry);
+    const { address, server } = running;
+    const backend: Backend = {
+      client: gatewayClient({ endpoints: [address] }, host),
+      local: server.local,
+      table: () => server.node.table,
+      charge: (quotaKey, cost) => server.charge(quotaKey, cost),
+    };
+    return { ...running, backend };
   });
 }
 
@@ -88,7 +86,7 @@ async function startAlloc(
   context: ProcessContext,
   { transport }: NodeSecurity,
   telemetry?: AllocTelemetry,
-): Promise<RunningAlloc> {
+): Promise<Running & { readonly server: AllocServer }> {
   const logEvent = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
   const alarms = new ActiveAlarms();
   const observers = [logEvent, allocAlarms(alarms, context.clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
@@ -115,62 +113,5 @@ async function startAlloc(
     version: programVersion(),
   });
   telemetry?.watch(server);
-  return {
-    address: server.address,
-    table: () => server.node.table,
-    charge: (quotaKey, cost) => server.charge(quotaKey, cost),
-    stop: () => server.drainAndStop(),
-  };
-}
-
-interface WithGatewayOptions {
-  /** `host:port` of the gateway. */
-  readonly address: string;
-  readonly context: Pick<ProcessContext, 'clock' | 'random' | 'log' | 'fail'>;
-  readonly security: Pick<NodeSecurity, 'transport' | 'callers'>;
-  readonly observe: Observer<GatewayEvent>;
-  /** Called once the gateway listens. */
-  readonly watch: (gateway: HttpGateway) => void;
-  /** Called with the gateway's internal client. */
-  readonly watchClient: (client: SeqClient) => void;
-  /** Starts the AllocSvr behind the gateway. */
-  readonly start: () => Promise<RunningAlloc>;
-}
-
-/**
- * Runs an AllocSvr with an HTTP gateway. The gateway listens BEFORE the node starts, so a port conflict fails early
- * without side effects. It closes AFTER the node stops, because load balancers are slow to notice a drain; by then
- * other AllocSvrs own the node's uids.
- *
- * A uid may belong to another owner, so the gateway calls through an ordinary client. It authorizes the HTTP caller
- * first, then uses the node's certificate, whose role may take numbers.
- */
-export async function withGateway({ address, context, security, observe, watch, watchClient, start }: WithGatewayOptions): Promise<Running> {
-  const { clock, random, log } = context;
-  const gateway = await HttpGateway.start({ address, clock, observe, security: security.callers, onBug: context.fail });
-  watch(gateway);
-  log.write('info', 'gatewayListening', { address: gateway.address });
-  try {
-    const running = await start();
-    const client = SeqClient.lazy({ endpoints: [running.address], clock, random, wire: withoutQuota(security.transport) });
-    const violations = new EventThrottle({ clock });
-    client.on('monotonicityViolation', (violation) =>
-      violations.emit((leftOutCount) => log.write('error', 'monotonicityViolated', { ...violation, leftOutCount })),
-    );
-    watchClient(client);
-    gateway.serve({ client, table: running.table, charge: running.charge });
-    return {
-      address: running.address,
-      stop: async () => {
-        gateway.drain();
-        await running.stop();
-        await gateway.untilQuiet();
-        await gateway.stop();
-        await client.close();
-      },
-    };
-  } catch (error) {
-    await gateway.stop();
-    throw error;
-  }
+  return { address: server.address, server, stop: () => server.drainAndStop() };
 }

@@ -60,10 +60,10 @@ export const LINE_DOCS = {
       fields: ['found', 'tested', 'leftOut'],
     },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
-    gatewayListening: { level: 'info', when: 'The HTTP gateway is listening.', fields: ['address'] },
+    gatewayListening: { level: 'info', when: 'A gateway is listening.', fields: ['address', 'protocol'] },
     monotonicityViolated: {
       level: 'error',
-      when: "The HTTP gateway's client received a duplicate number, or a number that is not above the result of an already completed call (`earlier`). Investigate immediately.",
+      when: "The gateways' client received a duplicate number, or a number that is not above the result of an already completed call (`earlier`). Investigate immediately.",
       fields: ['uid', 'seq', 'epoch', 'endpoint', 'earlier', 'leftOutCount'],
     },
     processReady: { level: 'info', when: 'The node is serving.', fields: ['address', 'pid'] },

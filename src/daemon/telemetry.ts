@@ -34,7 +34,10 @@ const NO_VITALS: NodeVitals = {
 /** The parts of an AllocSvr that telemetry reads. */
 type WatchedAlloc = Pick<AllocServer, 'node' | 'exchangeStats' | 'serverStats' | 'status'>;
 
-export interface AllocTelemetry extends Telemetry<AllocEvent, WatchedAlloc> {
+export type AllocTelemetry = Telemetry<AllocEvent, WatchedAlloc> & GatewayTelemetry;
+
+/** Connects the gateways of a process to its metrics. */
+export interface GatewayTelemetry {
   readonly observeGateway: Observer<GatewayEvent>;
   /** Attaches the HTTP gateway, if there is one. */
   watchGateway(gateway: Pick<HttpGateway, 'stats'>): void;
@@ -63,18 +66,8 @@ export function allocTelemetry(options: {
     () => server?.exchangeStats,
     () => server?.serverStats.methods ?? [],
   );
-  let gateway: Pick<HttpGateway, 'stats'> | undefined;
-  const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
-  let client: { metrics(): ClientReading } | undefined;
-  addClientMetrics(metrics, () => client?.metrics());
   return {
-    observeGateway,
-    watchGateway: (running) => {
-      gateway = running;
-    },
-    watchClient: (running) => {
-      client = running;
-    },
+    ...gatewayTelemetry(metrics),
     metrics,
     checks: [
       { name: 'lease valid', isPassed: () => server !== undefined && server.node.leaseLeftMsAt(clock.now()) > 0 },
@@ -92,6 +85,23 @@ export function allocTelemetry(options: {
     }),
     watch: (running) => {
       server = running;
+    },
+  };
+}
+
+/** Adds the metrics of the gateways and of their client. */
+export function gatewayTelemetry(metrics: Metrics): GatewayTelemetry {
+  let gateway: Pick<HttpGateway, 'stats'> | undefined;
+  let client: { metrics(): ClientReading } | undefined;
+  const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
+  addClientMetrics(metrics, () => client?.metrics());
+  return {
+    observeGateway,
+    watchGateway: (running) => {
+      gateway = running;
+    },
+    watchClient: (running) => {
+      client = running;
     },
   };
 }

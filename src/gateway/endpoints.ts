@@ -1,8 +1,9 @@
 import { optional, SeqError } from '../base/errors.js';
-import type { CallOptions, Counter, SeqClient } from '../client/client.js';
+import type { CallOptions, Counter } from '../client/client.js';
 import { checked, type Cost, costOf, type OperationOf, OPERATIONS, type OperationType } from '../model/operation.js';
-import { routeRowsOf, type RoutingTable } from '../model/routing.js';
+import { routeRowsOf } from '../model/routing.js';
 import { versionToWire } from '../rpc/codec/model.js';
+import type { Backend } from './backend.js';
 import * as fields from './fields.js';
 import { COUNT_SCHEMA, type Field, type Fields, type JsonSchema, NO_FIELDS, objectSchema, readFields, SEQ_SCHEMA, type ValuesOf } from './fields.js';
 import { errorBody } from './response.js';
@@ -232,15 +233,6 @@ function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions 
 
 function itemBody(item: bigint | SeqError): object {
   return item instanceof SeqError ? { error: errorBody(item) } : { seq: item };
-}
-
-/** What the gateway needs from its node. */
-export interface Backend {
-  readonly client: Pick<SeqClient, 'uid' | 'key' | 'nextMany' | 'nextManyKeys'>;
-  /** Returns the node's newest routing table, or `undefined` if it has none yet. */
-  readonly table: () => RoutingTable | undefined;
-  /** Charges a call to a quota. Throws RESOURCE_EXHAUSTED if the quota is used up. */
-  readonly charge: (quotaKey: string, cost: Cost) => void;
 }
 
 /** The context of one request. */

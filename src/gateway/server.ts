@@ -1,6 +1,6 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { type Clock, every, sleep } from '../base/clock.js';
+import { type Clock, every } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import { FairQueue } from '../base/scheduler.js';
@@ -11,8 +11,10 @@ import { certificateOf } from '../rpc/auth/tls.js';
 import { Http1Listener } from '../rpc/server/http1.js';
 import type { Listener, PortOptions } from '../rpc/server/listener.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
+import type { Backend, Gateway } from './backend.js';
 import { Connections, HttpRequest } from './connections.js';
-import type { Backend, Endpoint } from './endpoints.js';
+import { Drain } from './drain.js';
+import type { Endpoint } from './endpoints.js';
 import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
 import { checkHead, parseBody, readBody, readHead, matchEndpoint } from './request.js';
 import { type HttpResponse, errorResponse, HttpError, httpError } from './response.js';
@@ -56,12 +58,13 @@ export interface GatewayOptions extends PortOptions {
  * so any gateway can serve any uid or key. 64-bit numbers are strings in both directions. Requests from web pages are
  * rejected, as are malformed requests and those that exceed GatewayLimits.
  */
-export class HttpGateway {
+export class HttpGateway implements Gateway {
   readonly #options: GatewayOptions;
   readonly #clock: Clock;
   readonly #limits: GatewayLimits;
   readonly #listener: Listener;
   readonly #connections: Connections;
+  readonly #drain: Drain;
   readonly #isLocal: boolean;
   readonly #queue: FairQueue;
   readonly #faults = { lateCount: 0, unreadCount: 0, brokenCount: 0 };
@@ -69,10 +72,6 @@ export class HttpGateway {
   readonly #waits = new Set<AbortController>();
   /** `undefined` while the node is starting. */
   #backend: Backend | undefined;
-  /** `undefined` unless the gateway is draining. */
-  #drainingSinceMs: number | undefined;
-  /** When the last call arrived. Health checks do not count because they never stop. */
-  #lastCallAtMs = Number.NEGATIVE_INFINITY;
   #isStopping = false;
   #stopChecks: (() => void) | undefined;
 
@@ -81,6 +80,7 @@ export class HttpGateway {
     this.#options = options;
     this.#clock = options.clock;
     this.#limits = limits;
+    this.#drain = new Drain(options.clock, limits);
     this.#isLocal = isLoopback(options.address);
     this.#queue = new FairQueue(options.clock, { tasksPerTurn: limits.startsPerTurnMax });
     const server = createHttpServer(limits)
@@ -128,18 +128,11 @@ export class HttpGateway {
    * so that the client can reconnect to another gateway.
    */
   drain(): void {
-    this.#drainingSinceMs ??= this.#clock.nowMs();
+    this.#drain.begin();
   }
 
-  /** Waits for load balancers to notice the drain: until calls stop, or at most `quietWaitMaxMs` after drain(). */
-  async untilQuiet(): Promise<void> {
-    const { quietMs, quietWaitMaxMs } = this.#limits;
-    const latestMs = (this.#drainingSinceMs ?? this.#clock.nowMs()) + quietWaitMaxMs;
-    for (;;) {
-      const leftMs = Math.min(this.#lastCallAtMs + quietMs, latestMs) - this.#clock.nowMs();
-      if (leftMs <= 0) return;
-      await sleep(this.#clock, leftMs);
-    }
+  untilQuiet(): Promise<void> {
+    return this.#drain.untilQuiet();
   }
 
   /** Stops accepting connections and gives requests in flight `drainMs` to finish. Resolves when the port is free. */
@@ -162,7 +155,7 @@ export class HttpGateway {
     if (isQueued && !this.#queue.tryStart()) await new Promise<void>((resolve) => this.#queue.enqueue(resolve, request.socket.remoteAddress));
     const isAdmitted = isQueued && this.#connections.start(httpRequest);
     const answer = isAdmitted ? await this.#responseFor(httpRequest) : errorResponse(overloadedError());
-    httpRequest.answer(answer, this.#drainingSinceMs !== undefined || !isAdmitted);
+    httpRequest.answer(answer, this.#drain.isDraining || !isAdmitted);
     this.#options.observe({ type: 'requestAnswered', status: answer.status, tookMs: this.#clock.nowMs() - httpRequest.startedMs });
   }
 
@@ -179,7 +172,7 @@ export class HttpGateway {
     const { request } = httpRequest;
     checkHead(request, this.#limits);
     const { endpoint, path } = matchEndpoint(request, this.#isLocal);
-    if (endpoint.isCall) this.#lastCallAtMs = httpRequest.startedMs;
+    if (endpoint.isCall) this.#drain.noteCall(httpRequest.startedMs);
     const quotaKey = this.#authorize(endpoint, request);
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
     const body = parseBody(await this.#readBody(httpRequest, timeoutMs), request.headers);
@@ -235,8 +228,7 @@ export class HttpGateway {
 
   #requireReady(): void {
     this.#requireBackend();
-    if (this.#drainingSinceMs !== undefined)
-      throw new SeqError('UNAVAILABLE', 'this node is draining; it serves requests until it stops', { definite: true });
+    if (this.#drain.isDraining) throw new SeqError('UNAVAILABLE', 'this node is draining; it serves requests until it stops', { definite: true });
   }
 
   #requireBackend(): Backend {

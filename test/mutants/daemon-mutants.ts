@@ -32,9 +32,9 @@ export const DAEMON_MUTANTS: readonly Mutant[] = [
   }),
   mutant('http-gone-before-its-node', {
     rule: 'requests are served until the drain is over: load balancers learn late',
-    file: 'daemon/alloc.ts',
-    from: 'await running.stop(); await gateway.untilQuiet(); await gateway.stop();',
-    to: 'await gateway.untilQuiet(); await gateway.stop(); await running.stop();',
+    file: 'daemon/gateways.ts',
+    from: 'await running.stop(); await Promise.all',
+    to: 'await stopAll(); await running.stop(); await Promise.all',
     test: ['daemon/gateway.test.ts', 'serves over HTTP until'],
   }),
   mutant('deaths-never-forgotten', {

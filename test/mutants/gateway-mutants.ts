@@ -223,14 +223,14 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-stop-keeps-connections', {
     rule: 'a stop answers the requests under way as the last of their connections',
     file: 'gateway/server.ts',
-    from: 'httpRequest.answer(answer, this.#drainingSinceMs !== undefined || !isAdmitted);',
+    from: 'httpRequest.answer(answer, this.#drain.isDraining || !isAdmitted);',
     to: 'httpRequest.answer(answer, !isAdmitted);',
     test: ['gateway/server.test.ts', 'answers the requests under way'],
   }),
   mutant('http-ready-to-the-end', {
     rule: 'readiness goes down first',
     file: 'gateway/server.ts',
-    from: 'if (this.#drainingSinceMs !== undefined) throw',
+    from: 'if (this.#drain.isDraining) throw',
     to: 'if (false) throw',
     test: ['daemon/gateway.test.ts', 'is not ready from the first moment'],
   }),

@@ -46,6 +46,7 @@ import {
 import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
 import { FrameServer } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
+import { LocalOwner } from './local.js';
 import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
 import { Watchers, WatchStream } from './watch.js';
 
@@ -76,6 +77,7 @@ interface ServiceOptions {
 
 /** The RPC handlers of an AllocSvr. Input is validated here and trusted afterwards. */
 export class AllocService {
+  readonly local: LocalOwner;
   readonly #node: AllocNode;
   readonly #clock: Clock;
   readonly #version: string;
@@ -108,6 +110,7 @@ export class AllocService {
     const { failedCounts } = this.#frames.reply;
     const counts = { streamCount: 0, frameCount: 0, opCount: 0, keyOpCount: 0, watchCount: 0, lateOpCount: 0, overQuotaCount: 0, answeredCount: 0 };
     this.#stats = { ...counts, failedCounts, replies: new DurationCounts() };
+    this.local = new LocalOwner({ ...options, stats: this.#stats });
     this.#watchers = new Watchers({ node: options.node, clock: options.clock, stats: this.#stats });
     this.#workQueue = new FairQueue(options.clock, { tasksPerTurn: 1 });
     this.#frameQueue = new FairQueue(options.clock, { msPerTurn: FRAMES_TURN_MS });

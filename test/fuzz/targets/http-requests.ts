@@ -1,5 +1,6 @@
-import type { Counter, SeqRange } from '../../../src/client/client.js';
-import { type Backend, ENDPOINTS } from '../../../src/gateway/endpoints.js';
+import type { Counter, SeqClient, SeqRange } from '../../../src/client/client.js';
+import type { Backend } from '../../../src/gateway/backend.js';
+import { ENDPOINTS } from '../../../src/gateway/endpoints.js';
 import { GATEWAY_LIMITS } from '../../../src/gateway/limits.js';
 import { parseBody, readHead, matchEndpoint } from '../../../src/gateway/request.js';
 import { HttpError } from '../../../src/gateway/response.js';
@@ -123,7 +124,7 @@ const backend: Backend = {
       for (const uid of uids) checkCall(uid, options);
       return Promise.resolve(uids.map(() => SEQ_MAX as bigint));
     },
-  },
+  } satisfies Partial<SeqClient> as unknown as SeqClient,
   table: () => undefined,
   charge: (_payer, { opCount, numberCount }) =>
     mustHold(opCount >= 1 && opCount <= 1_000 && numberCount <= 1_000_000, 'what a call counts for is in its range'),

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
-import { withGateway } from '../../../src/daemon/alloc.js';
+import { gatewayClient, gatewayPortsOf, withGateways } from '../../../src/daemon/gateways.js';
 import type { ProcessContext } from '../../../src/daemon/process.js';
 import { grpcTransport } from '../../../src/rpc/transport.js';
 import { ask } from '../gateway/http.js';
@@ -13,22 +13,21 @@ describe('an AllocSvr with an HTTP gateway', () => {
     let address = '';
     let handOver = (): void => undefined;
     let isStopping = false;
-    const running = await withGateway({
-      address: '127.0.0.1:0',
-      context: { clock, random, log: { write: () => undefined } as unknown as ProcessContext['log'], fail: (error) => expect.fail(String(error)) },
+    const log = { write: () => undefined } as unknown as ProcessContext['log'];
+    const host = {
+      context: { clock, random, log, fail: (error: unknown) => expect.fail(String(error)) },
       security: { transport: grpcTransport, callers: undefined },
-      observe: () => undefined,
-      watch: (gateway) => (address = gateway.address),
-      watchClient: () => undefined,
-      start: async () => ({
+    };
+    const running = await withGateways({ ports: gatewayPortsOf({ httpListen: '127.0.0.1:0' }, host), log }, async ([gateway]) => {
+      address = gateway!.address;
+      return {
         address: memory.address,
-        table: () => memory.table,
-        charge: () => undefined,
+        backend: { client: gatewayClient({ endpoints: [memory.address] }, host), table: () => memory.table, charge: () => undefined },
         stop: () => {
           isStopping = true;
           return new Promise<void>((resolve) => (handOver = resolve));
         },
-      }),
+      };
     });
     const next = () => ask(address, { method: 'POST', path: '/v1/uids/1:next' });
     expect((await ask(address, { path: '/readyz' })).status).to.equal(200);

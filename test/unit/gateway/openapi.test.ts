@@ -124,7 +124,7 @@ describe('the description of the HTTP gateway', () => {
     for (const code of Object.keys(ERRORS) as (keyof typeof ERRORS)[]) {
       const fail = (): Promise<never> => Promise.reject(new SeqError(code, 'no', { retryAfterMs: 5 }));
       gateway.serve({
-        client: { nextMany: fail, nextManyKeys: fail, uid: () => ({ current: fail }) as never, key: () => expect.fail() },
+        client: { uid: () => ({ current: fail }) } as unknown as SeqClient,
         table: () => undefined,
         charge: () => undefined,
       });

@@ -275,7 +275,7 @@ describe('HttpGateway', () => {
     const bug = new Error('the secret');
     const fail = (): Promise<never> => Promise.reject(bug);
     gateway.serve({
-      client: { nextMany: fail, nextManyKeys: fail, uid: () => ({ current: fail }) as never, key: () => expect.fail() },
+      client: { uid: () => ({ current: fail }) } as unknown as SeqClient,
       table: () => undefined,
       charge: () => undefined,
     });

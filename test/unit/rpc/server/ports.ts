@@ -1,7 +1,7 @@
 import { connect as connectHttp2 } from 'node:http2';
 import type { Socket } from 'node:net';
 import { expect } from 'chai';
-import type { Backend } from '../../../../src/gateway/endpoints.js';
+import type { Backend } from '../../../../src/gateway/backend.js';
 import { HttpGateway } from '../../../../src/gateway/server.js';
 import type { Role } from '../../../../src/rpc/auth/access.js';
 import { type FrameStream, peerMethods, peerServiceOf } from '../../../../src/rpc/codec/peer.js';

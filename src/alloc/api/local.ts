@@ -1,0 +1,68 @@
+import type { Clock, Instant } from '../../base/clock.js';
+import { contains } from '../../model/geometry.js';
+import type { Uid } from '../../model/ids.js';
+import { servedKeySlotsOf } from '../../model/keys.js';
+import type { OperationOf, OperationType, Result, Results } from '../../model/operation.js';
+import type { RoutingTable } from '../../model/routing.js';
+import { keySetOf } from '../../model/sets.js';
+import { type AllocNode, refusalOf } from '../node.js';
+import type { LocatedOperation } from '../types.js';
+import type { ExchangeStats } from './exchange-stream.js';
+
+interface LocalOwnerOptions {
+  readonly node: AllocNode;
+  readonly clock: Clock;
+  /** A node that treats every call as STRICT serves nothing at once. */
+  readonly isStrict: boolean;
+  readonly stats: Pick<ExchangeStats, 'opCount' | 'keyOpCount' | 'answeredCount'>;
+}
+
+/**
+ * Serves the gateways of an AllocSvr's own process without a hop. It takes only what needs no wait and succeeds. The
+ * gateway's client takes everything else, so retries and errors have one path.
+ */
+export class LocalOwner {
+  readonly #options: LocalOwnerOptions;
+
+  constructor(options: LocalOwnerOptions) {
+    this.#options = options;
+  }
+
+  /** Returns `undefined` and changes nothing if the operation must be forwarded. Its key and id are valid text. */
+  tryServe<Type extends OperationType>(operation: OperationOf<Type, Uid | string>, now?: Instant): Results[Type] | undefined {
+    const { node, isStrict, stats } = this.#options;
+    const { table } = node;
+    const name: Uid | string = operation.counter;
+    // The client checks a reader's cursor. An advance is rare, and its limits must count it only once.
+    if (isStrict || table === undefined || operation.type === 'stable' || operation.type === 'advance') return undefined;
+    const isKey = typeof name === 'string';
+    if (isKey ? !this.#servesKeys(table) : !contains(table.geometry, name)) return undefined;
+    const counter = node.locate(isKey ? Buffer.from(name) : name, table.version);
+    if (node.sections.at(counter.section)?.isOpen !== true) return undefined;
+    const id = 'id' in operation ? Buffer.from(operation.id).toString('latin1') : undefined;
+    const result = this.#execute({ ...operation, counter, id } as LocatedOperation, now);
+    if (result === undefined) return undefined;
+    stats.opCount += 1;
+    stats.answeredCount += 1;
+    if (isKey) stats.keyOpCount += 1;
+    return result as Results[Type];
+  }
+
+  /** Only the home set of the set map counts keys, even if a restore has brought back the slots of another set. */
+  #servesKeys(table: RoutingTable): boolean {
+    const keySet = keySetOf(this.#options.node.routing.sets);
+    return servedKeySlotsOf(table) !== undefined && (keySet === undefined || keySet.firstUid === table.geometry.firstUid);
+  }
+
+  #execute(operation: LocatedOperation, now = this.#options.clock.now()): Result | undefined {
+    try {
+      const result = this.#options.node.tryServe(operation, now);
+      // A verdict on another number is from a second owner, which a delayed copy of the reserve has reached.
+      const isOtherSeq = operation.type === 'settle' && result?.type === 'settled' && (operation.seq ?? result.seq) !== result.seq;
+      return isOtherSeq ? { ...result, outcome: 'unknown' } : result;
+    } catch (error) {
+      // A refusal is definite, so the client can repeat the operation.
+      return void refusalOf(error);
+    }
+  }
+}

@@ -1,0 +1,42 @@
+import { type Clock, sleep } from '../base/clock.js';
+import { GATEWAY_LIMITS, type GatewayLimits } from './limits.js';
+
+type DrainLimits = Pick<GatewayLimits, 'quietMs' | 'quietWaitMaxMs'>;
+
+/** Tells a gateway that is about to stop when its load balancers have stopped sending calls. */
+export class Drain {
+  readonly #clock: Clock;
+  readonly #limits: DrainLimits;
+  /** `undefined` unless the gateway is draining. */
+  #sinceMs: number | undefined;
+  #lastCallAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(clock: Clock, limits: DrainLimits = GATEWAY_LIMITS) {
+    this.#clock = clock;
+    this.#limits = limits;
+  }
+
+  get isDraining(): boolean {
+    return this.#sinceMs !== undefined;
+  }
+
+  begin(): void {
+    this.#sinceMs ??= this.#clock.nowMs();
+  }
+
+  /** Records the arrival of a call. Health checks must not count, because they never stop. */
+  noteCall(atMs: number): void {
+    this.#lastCallAtMs = atMs;
+  }
+
+  /** Waits until calls stop, or at most until `quietWaitMaxMs` after begin(). */
+  async untilQuiet(): Promise<void> {
+    const { quietMs, quietWaitMaxMs } = this.#limits;
+    const latestMs = (this.#sinceMs ?? this.#clock.nowMs()) + quietWaitMaxMs;
+    for (;;) {
+      const leftMs = Math.min(this.#lastCallAtMs + quietMs, latestMs) - this.#clock.nowMs();
+      if (leftMs <= 0) return;
+      await sleep(this.#clock, leftMs);
+    }
+  }
+}
