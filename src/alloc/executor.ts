@@ -72,7 +72,8 @@ export class Executor {
       case 'reserve':
         return this.#stability.reserve(allocator, claimOf(operation), now, () => this.#take(allocator, slot, { count: 1, floor: operation.floor }));
       case 'settle': {
-        const settled = this.#stability.settle(allocator, claimOf(operation), now);
+        const { id } = claimOf(operation);
+        const settled = this.#stability.settle(allocator, { slot, id, seq: operation.seq, cancel: operation.cancel }, now);
         this.onSettled(operation.counter);
         return settled;
       }

@@ -172,8 +172,8 @@ export class CounterHandle implements Counter {
   }
 
   async settle(id: string, options: SettleOptions = {}): Promise<SettleOutcome> {
-    const { seq, others } = parseSettleOptions(options);
-    return this.#host.calls.one(this.#target, settleOperation(parseReservationId(id), seq), others);
+    const { seq, cancel, others } = parseSettleOptions(options);
+    return this.#host.calls.one(this.#target, settleOperation(parseReservationId(id), seq, cancel), others);
   }
 
   async stability(options: Partial<StableOptions> = {}): Promise<Stability> {
@@ -295,14 +295,14 @@ function readGrant(seq: bigint, _isExact: boolean, detail: AnswerDetail | undefi
   return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : undefined };
 }
 
-function settleOperation(id: string, storedSeq: bigint | undefined): FrameOp<SettleOutcome> {
+function settleOperation(id: string, storedSeq: bigint | undefined, cancel = false): FrameOp<SettleOutcome> {
   const read: FrameOp<SettleOutcome>['read'] = (seq, _isExact, detail) => {
     // A verdict on another number is from a second owner, which a delayed copy of the reserve has reached.
     if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
     if (detail?.kind === RESULT_KIND.inTime) return 'inTime';
     return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
   };
-  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true }, read };
+  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true, seq: storedSeq, cancel }, read };
 }
 
 /**

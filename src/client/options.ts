@@ -92,8 +92,10 @@ export interface ReserveOptions extends UidCallOptions {
 }
 
 export interface SettleOptions extends CallOptions {
-  /** The number that the record was stored under. If the owner reserved another, the outcome is `unknown`. */
+  /** The number that reserve() returned. If the owner has reserved another, that stays open and the outcome is `unknown`. */
   readonly seq?: bigint | undefined;
+  /** True if no record was or will be stored under the id. NEVER cancel an id that another attempt may still be using. */
+  readonly cancel?: boolean | undefined;
 }
 
 export interface StableOptions extends CallOptions {
@@ -171,7 +173,7 @@ const RETRY_KEYS: ReadonlySet<string> = new Set(['maxAttempts', 'baseMs', 'maxMs
 const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']);
 const UID_CALL_KEYS: ReadonlySet<string> = new Set(['floor', ...CALL_KEYS]);
 const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', ...UID_CALL_KEYS]);
-const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', ...CALL_KEYS]);
+const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', 'cancel', ...CALL_KEYS]);
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
 const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
 const WATCH_KEYS: ReadonlySet<string> = new Set(['signal', 'onError']);
@@ -242,11 +244,15 @@ export function parseReserveOptions(options: ReserveOptions): { readonly id: str
   return { id: id === undefined ? undefined : parseReservationId(id), others };
 }
 
-/** Separates the number from the other options. Throws INVALID_ARGUMENT. */
-export function parseSettleOptions(options: SettleOptions): { readonly seq: bigint | undefined; readonly others: CallOptions } {
+/** Separates `seq` and `cancel` from the other options. Throws INVALID_ARGUMENT. */
+export function parseSettleOptions(options: SettleOptions): {
+  readonly seq: bigint | undefined;
+  readonly cancel: boolean;
+  readonly others: CallOptions;
+} {
   checkObject(options, 'options of settle', SETTLE_KEYS);
-  const { seq, ...others } = options;
-  return { seq: seq === undefined ? undefined : parseSeq(seq), others };
+  const { seq, cancel = false, ...others } = options;
+  return { seq: seq === undefined ? undefined : parseSeq(seq), cancel: parseBoolean(cancel, 'cancel'), others };
 }
 
 /** Throws INVALID_ARGUMENT unless the id is well-formed text of 1 to 128 bytes. */

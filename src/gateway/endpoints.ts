@@ -66,8 +66,8 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
     },
   },
   settle: {
-    doc: 'Ends a reservation, at any gateway. Call it only if the record is certainly committed or certainly never will be.',
-    fields: { id: fields.idField, seq: fields.storedSeqField },
+    doc: 'Ends a reservation, at any gateway. Call it once the record is certainly committed, or with `cancel` if it certainly never will be.',
+    fields: { id: fields.idField, seq: fields.storedSeqField, cancel: fields.cancelField },
     omitsCounter: true,
     schemaNames: { uid: 'Settlement', key: 'Settlement' },
     response: {
@@ -80,11 +80,11 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       },
     },
     example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { outcome: 'inTime' } },
-    run: async ({ counter, id, seq }, options) => ({ outcome: await counter.settle(id, { ...options, ...optional('seq', seq) }) }),
+    run: async ({ counter, id, seq, cancel }, options) => ({ outcome: await counter.settle(id, { ...options, seq, cancel }) }),
   },
   stable: {
     doc: 'Returns the number up to which no record can still appear. Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
-    fields: { after: fields.afterField, waitMs: fields.waitMsField },
+    fields: { after: fields.afterField, waitMs: fields.waitMsField, token: fields.tokenField },
     schemaNames: { uid: 'Stability', key: 'KeyStability' },
     response: {
       stable: {
@@ -93,13 +93,24 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       },
       latest: { ...SEQ_SCHEMA, description: 'No number above this one has been allocated.' },
       latestStableInMs: { ...COUNT_SCHEMA, description: '`latest` is stable this long after the response arrived, whatever happens to the owner.' },
+      token: {
+        ...fields.TOKEN_SCHEMA,
+        description:
+          'Changes whenever a writer settles, and with the owner. After a change, records in (cursor, latest] may be shown early, ' +
+          'but only `stable` may be saved as the cursor. Absent if the owner is older than release 0.3.0.',
+      },
     },
-    optionalInResponse: ['stable'],
+    optionalInResponse: ['stable', 'token'],
     example: { ...READER_EXAMPLE, body: { after: '0', waitMs: 1_000 }, answer: { stable: '1', latest: '1', latestStableInMs: 0 } },
     run: async ({ counter, after, waitMs }, options, call) => {
       const waited = waitMs === 0 ? undefined : await call.longPoll((signal) => counter.stability({ ...options, after, waitMs, signal }));
       const answer = waited ?? (await counter.stability({ ...options, after }));
-      return { ...optional('stable', answer.stable), latest: answer.latest, latestStableInMs: Math.ceil(answer.latestStableInMs) };
+      return {
+        ...optional('stable', answer.stable),
+        latest: answer.latest,
+        latestStableInMs: Math.ceil(answer.latestStableInMs),
+        ...optional('token', answer.token),
+      };
     },
   },
 };

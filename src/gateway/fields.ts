@@ -34,6 +34,7 @@ export const UID_SCHEMA: JsonSchema = { type: 'string', pattern: UID_PATTERN, de
 export const SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: SEQ_PATTERN, description: `A decimal number in [0, ${SEQ_MAX}].` };
 export const KEY_SCHEMA: JsonSchema = { type: 'string', minLength: 1, maxLength: KEY_BYTES_MAX };
 export const COUNT_SCHEMA: JsonSchema = { type: 'integer', minimum: 0 };
+export const TOKEN_SCHEMA: JsonSchema = { type: 'string', pattern: '^[1-9]\\d{0,19}$' };
 const POSITIVE_SEQ_SCHEMA: JsonSchema = { type: 'string', pattern: '^[1-9]\\d{0,18}$' };
 
 export const uidField: Field<Uid> = {
@@ -85,9 +86,25 @@ export const idField: Field<string> = {
 };
 
 export const storedSeqField = optionalField<bigint | undefined>(undefined, {
-  doc: 'The number under which the record was stored. Recommended: if a delayed retry reserved another number at a new owner, the outcome is `unknown`.',
+  doc: 'The number that `reserve` returned. Always send it: if a retry has reserved another number, that one stays open and the outcome is `unknown`.',
   schema: POSITIVE_SEQ_SCHEMA,
   parse: (raw) => parseSeqFrom(1n, raw, 'seq'),
+});
+
+export const cancelField = optionalField<boolean | undefined>(undefined, {
+  doc: 'If true, no record was or will be stored under this `id`. Never cancel an id that another attempt may still be using.',
+  schema: { type: 'boolean' },
+  parse: (raw) => parseBoolean(raw, 'cancel'),
+});
+
+export const tokenField = optionalField<bigint | undefined>(undefined, {
+  doc: 'The `token` of an earlier response. The wait then also ends when the token differs.',
+  schema: TOKEN_SCHEMA,
+  parse: (raw) => {
+    const token = BigInt(decimal(raw, 'token'));
+    if (token < 1n || token > UID_MAX) throw invalid(`token must be that of an earlier response, in [1, 2^64-1], got ${token}`);
+    return token;
+  },
 });
 
 export const afterField = optionalField(0n, {
@@ -111,10 +128,7 @@ const STRICT_DOC = 'If true, a quorum of stores confirms ownership after the req
 export const strictField = optionalField<boolean | undefined>(undefined, {
   doc: STRICT_DOC,
   schema: { type: 'boolean' },
-  parse: (raw) => {
-    if (typeof raw !== 'boolean') throw invalid(`strict must be true or false, got ${show(raw)}`);
-    return raw;
-  },
+  parse: (raw) => parseBoolean(raw, 'strict'),
 });
 
 /** `strict` as a query parameter, where every value is a string. */
@@ -186,6 +200,11 @@ function parseInteger(raw: unknown, { what, min, max }: { readonly what: string;
   const value = typeof raw === 'string' && /^\d{1,15}$/.test(raw) ? Number(raw) : Number.NaN;
   if (!(value >= min && value <= max)) throw invalid(`${what} must be a whole number in [${min}, ${max}], got ${show(raw)}`);
   return value;
+}
+
+function parseBoolean(raw: unknown, what: string): boolean {
+  if (typeof raw !== 'boolean') throw invalid(`${what} must be true or false, got ${show(raw)}`);
+  return raw;
 }
 
 function parseKeyAt(raw: unknown, index: number): string {

@@ -7,21 +7,24 @@ export const RANGE_COUNT_MAX = 1_000_000;
 export const RESERVATION_ID_BYTES_MAX = 128;
 /** The longest that one `stable` waits. */
 export const STABLE_WAIT_MAX_MS = 60_000;
+/** The most counters of one write, and of one batch of reserves, settles or stables. */
+export const BATCH_ITEMS_MAX = 1_000;
 
 /**
  * What a caller can ask of one counter. Every protocol decodes its requests into this union. `Counter` is how the
  * receiver refers to a counter: a gateway by a client's handle, and an AllocSvr by section and slot.
  *
  * `floor` is the highest number that the caller has seen, or 0. On an AllocSvr, `id` has one character for each byte.
- * `seq` is the number under which a record was stored; the client compares it with the owner's answer.
+ * `seq` is the number that the writer got for `id`; the owner frees no other. `cancel` says that no record was or will be
+ * stored under it. A `stable` with a `token` also stops waiting when the owner's token differs.
  */
 export type Operation<Counter> = { readonly counter: Counter } & (
   | { readonly type: 'next'; readonly count: number; readonly floor: bigint }
   | { readonly type: 'current'; readonly floor: bigint }
   | { readonly type: 'advance'; readonly to: bigint }
   | { readonly type: 'reserve'; readonly id: string; readonly floor: bigint }
-  | { readonly type: 'settle'; readonly id: string; readonly seq?: bigint | undefined }
-  | { readonly type: 'stable'; readonly after: bigint; readonly waitMs: number }
+  | { readonly type: 'settle'; readonly id: string; readonly seq?: bigint | undefined; readonly cancel?: boolean | undefined }
+  | { readonly type: 'stable'; readonly after: bigint; readonly waitMs: number; readonly token?: bigint | undefined }
 );
 
 export type OperationType = Operation<unknown>['type'];
@@ -40,8 +43,8 @@ export interface Results {
 export type Result = Results[OperationType];
 
 interface OperationRules<Type extends OperationType> {
-  /** The unary methods of SeqService that offer it. */
-  readonly methods: { readonly uid: string; readonly key: string };
+  /** The unary methods of SeqService that offer it. `many` takes a list of the requests of the other two. */
+  readonly methods: { readonly uid: string; readonly key: string; readonly many?: string };
   /** The roles that may call it, over any protocol. */
   readonly roles: readonly ('client' | 'alloc' | 'admin')[];
   /** Whether it hands out numbers, which count against the caller's quota of numbers. */
@@ -80,7 +83,7 @@ export const OPERATIONS: { readonly [Type in OperationType]: OperationRules<Type
     },
   },
   reserve: {
-    methods: { uid: 'Reserve', key: 'Reserve' },
+    methods: { uid: 'Reserve', key: 'Reserve', many: 'ReserveMany' },
     roles: CLIENTS,
     takesNumbers: true,
     check: ({ id, floor }) => {
@@ -89,13 +92,16 @@ export const OPERATIONS: { readonly [Type in OperationType]: OperationRules<Type
     },
   },
   settle: {
-    methods: { uid: 'Settle', key: 'Settle' },
+    methods: { uid: 'Settle', key: 'Settle', many: 'SettleMany' },
     roles: CLIENTS,
     takesNumbers: false,
-    check: ({ id }) => checkId(id),
+    check: ({ id, seq = 0n }) => {
+      checkId(id);
+      if (seq > SEQ_MAX) throw invalid(`seq must be in [1, 2^63-1], got ${seq}`);
+    },
   },
   stable: {
-    methods: { uid: 'Stable', key: 'Stable' },
+    methods: { uid: 'Stable', key: 'Stable', many: 'StableMany' },
     roles: CLIENTS,
     takesNumbers: false,
     check: ({ after }) => parseAfter(after),
@@ -164,7 +170,7 @@ export type SettleOutcome = 'inTime' | 'late' | 'unknown';
 export interface Settled {
   readonly type: 'settled';
   readonly outcome: SettleOutcome;
-  /** The reserved number, or 0 if the outcome is unknown. */
+  /** The reserved number, or 0 if the owner knows none. */
   readonly seq: bigint;
   readonly epoch: Epoch;
 }
@@ -177,5 +183,7 @@ export interface Stability {
   readonly latest: bigint;
   /** When `latest` is stable by time alone, on any clock within the drift bound. 0 if it is stable now. */
   readonly latestStableInMs: number;
+  /** An opaque uint64 above 0 that changes with every settle of the counter, and with its owner. */
+  readonly token?: bigint | undefined;
   readonly epoch: Epoch;
 }

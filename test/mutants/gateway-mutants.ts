@@ -293,8 +293,8 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-settle-ignores-number', {
     rule: 'a verdict holds only for the number that was stored',
     file: 'gateway/endpoints.ts',
-    from: "...optional('seq', seq)",
-    to: '',
+    from: '...options, seq, cancel',
+    to: '...options, cancel',
     test: ['gateway/counters.test.ts', 'under another number'],
   }),
   mutant('http-key-normalized', {

@@ -54,8 +54,14 @@ const DECODERS: { readonly [Type in OperationType]: (request: Requests[Type], co
   current: ({ floor }, counter) => ({ type: 'current', counter, floor }),
   advance: ({ to }, counter) => ({ type: 'advance', counter, to }),
   reserve: ({ id, floor }, counter) => ({ type: 'reserve', counter, id: bytesOf(id), floor }),
-  settle: ({ id }, counter) => ({ type: 'settle', counter, id: bytesOf(id) }),
-  stable: ({ after, waitMs }, counter) => ({ type: 'stable', counter, after, waitMs: Math.min(waitMs, STABLE_WAIT_MAX_MS) }),
+  settle: ({ id, seq, cancel }, counter) => ({ type: 'settle', counter, id: bytesOf(id), seq: unlessZero(seq), cancel }),
+  stable: ({ after, waitMs, token }, counter) => ({
+    type: 'stable',
+    counter,
+    after,
+    waitMs: Math.min(waitMs, STABLE_WAIT_MAX_MS),
+    token: unlessZero(token),
+  }),
 };
 
 const SETTLE_OUTCOMES = {
@@ -68,7 +74,8 @@ const SETTLE_OUTCOMES = {
 export function handlersOfOperations<Handler>(handlerOf: (type: OperationType) => Handler): Record<string, Handler> {
   const handlers: Record<string, Handler> = {};
   for (const type of Object.keys(OPERATIONS) as OperationType[]) {
-    for (const method of Object.values(OPERATIONS[type].methods)) handlers[method.charAt(0).toLowerCase() + method.slice(1)] = handlerOf(type);
+    const { uid, key } = OPERATIONS[type].methods;
+    for (const method of [uid, key]) handlers[method.charAt(0).toLowerCase() + method.slice(1)] = handlerOf(type);
   }
   return handlers;
 }
@@ -96,14 +103,16 @@ export function operationAt(node: Locator, frame: OpsFrame, index: number, locat
   }
 }
 
-function decodeColumns({ kinds, counts, floors, reservationIds }: OpsFrame, index: number, counter: CounterLocation): LocatedOperation {
+function decodeColumns(frame: OpsFrame, index: number, counter: CounterLocation): LocatedOperation {
+  const { kinds, counts, floors, reservationIds, settleSeqs, cancels } = frame;
   const kind = kinds?.low(index) ?? OP_KIND.plain;
   const count = counts?.low(index) ?? 1;
   const floor = floors?.bigFor(index) ?? 0n;
   const id = reservationIds?.latin1At(index) ?? '';
   if (kind === OP_KIND.plain) return count === 0 ? { type: 'current', counter, floor } : { type: 'next', counter, count, floor };
   if (kind === OP_KIND.reserve && count === 1) return { type: 'reserve', counter, id, floor };
-  if (kind === OP_KIND.settle && count === 0) return { type: 'settle', counter, id };
+  if (kind === OP_KIND.settle && count === 0)
+    return { type: 'settle', counter, id, seq: unlessZero(settleSeqs?.big(index)), cancel: (cancels?.low(index) ?? 0) !== 0 };
   if (kind === OP_KIND.stable && count === 0) return { type: 'stable', counter, after: 0n, waitMs: 0 };
   throw new SeqError('INVALID_ARGUMENT', `kind 1 needs a count of 1, and kinds 2 and 3 a count of 0: got kind ${kind} with a count of ${count}`);
 }
@@ -128,12 +137,19 @@ export function encodeResult(result: Result, { routing, routingDelta }: RoutingU
     case 'current':
       return { seq: result.seq, exact: result.exact, epoch, routing, routingDelta } satisfies wire.CurrentResponse;
     case 'reserved':
-      return { seq: result.seq, lastsMs: result.lastsMs, epoch, routing, routingDelta } satisfies wire.ReserveResponse;
+      return { seq: result.seq, lastsMs: result.lastsMs, epoch, routing, routingDelta, error: undefined } satisfies wire.ReserveResponse;
     case 'settled':
-      return { outcome: SETTLE_OUTCOMES[result.outcome], seq: result.seq, epoch, routing, routingDelta } satisfies wire.SettleResponse;
+      return {
+        outcome: SETTLE_OUTCOMES[result.outcome],
+        seq: result.seq,
+        epoch,
+        routing,
+        routingDelta,
+        error: undefined,
+      } satisfies wire.SettleResponse;
     case 'stability': {
-      const { stable, latest, latestStableInMs } = result;
-      return { stable, latest, latestStableInMs, epoch, routing, routingDelta } satisfies wire.StableResponse;
+      const { stable, latest, latestStableInMs, token = 0n } = result;
+      return { stable, latest, latestStableInMs, token, epoch, routing, routingDelta, error: undefined } satisfies wire.StableResponse;
     }
     default:
       return unreachable(result);
@@ -174,6 +190,10 @@ export function encodeItems(items: readonly BatchItem[], version: Version | unde
       ? { seq: 0n, epoch: 0n, error: errorToDetail(item, version) }
       : { seq: item.first, epoch: BigInt(item.epoch), error: undefined };
   return encodeBatch({ items: items.map(toWire) });
+}
+
+function unlessZero(value: bigint | undefined): bigint | undefined {
+  return value === 0n ? undefined : value;
 }
 
 /** Returns the UTF-8 of a text with one character for each byte. */

@@ -5,7 +5,7 @@ import { highOf, lowOf } from '../../base/uint64.js';
 import { type NumericGeometry, offsetIn, sectionCountOf, toNumericGeometry } from '../../model/geometry.js';
 import type { SectionId, Slot } from '../../model/ids.js';
 import { checkKeyBytes, keySlotOf, servedKeySlotsOf } from '../../model/keys.js';
-import type { Result } from '../../model/operation.js';
+import type { Result, Stability } from '../../model/operation.js';
 import type { Version } from '../../model/version.js';
 import { encodeOpsReply, MESSAGE_SCRATCH, OP_KIND, type OperationError, type OpsFrame, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import { ColumnBuffer, type TextColumn } from '../../rpc/codec/protobuf.js';
@@ -269,9 +269,11 @@ export class ReplyBuilder {
     kinds: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
     durationsMs: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
     stables: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
+    tokens: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
   };
   /** While this is false, #details holds only zeros. Plain answers therefore need not write to it. */
   #hasDetails = false;
+  #hasTokens = false;
   /** Failed operations since the process started, by code. */
   readonly failedCounts: Record<ErrorCode, number> = { ...NO_FAILURES };
   #answerCount = 0;
@@ -289,6 +291,7 @@ export class ReplyBuilder {
   begin(): void {
     if (this.#hasDetails) for (const column of Object.values(this.#details)) column.words.fill(0, 0, 2 * this.#answerCount);
     this.#hasDetails = false;
+    this.#hasTokens = false;
     this.#answerCount = 0;
     if (this.#inexact.length > 0) this.#inexact = [];
     if (this.#errors.length === 0) return;
@@ -322,7 +325,7 @@ export class ReplyBuilder {
         this.#putDetails(RESULT_KIND[outcome.outcome], 0);
         return this.#addSeq(index, outcome.seq, outcome);
       case 'stability':
-        this.#putDetails(outcome.stable === undefined ? RESULT_KIND.stableUnknown : RESULT_KIND.stable, outcome.latestStableInMs, outcome.stable);
+        this.#putDetails(outcome.stable === undefined ? RESULT_KIND.stableUnknown : RESULT_KIND.stable, outcome.latestStableInMs, outcome);
         return this.#addSeq(index, outcome.latest, outcome);
       default:
         return unreachable(outcome);
@@ -363,7 +366,7 @@ export class ReplyBuilder {
         epoch: epoch ?? 0,
         epochs: epoch === undefined ? this.#epochColumn() : undefined,
         seqs: SEQS,
-        details: this.#hasDetails ? this.#details : undefined,
+        details: this.#hasDetails ? { ...this.#details, tokens: this.#hasTokens ? this.#details.tokens : undefined } : undefined,
         inexact: this.#inexact,
         errors: this.#errors,
         routing: route.routing,
@@ -378,13 +381,17 @@ export class ReplyBuilder {
   }
 
   /** Sets the details of the answer that is added next. */
-  #putDetails(kind: number, durationMs: number, stable?: bigint): void {
-    const { kinds, durationsMs, stables } = this.#details;
+  #putDetails(kind: number, durationMs: number, stability?: Stability): void {
+    const { kinds, durationsMs, stables, tokens } = this.#details;
     const at = this.#answerCount;
     this.#hasDetails = true;
     kinds.put(at, kind);
     durationsMs.put(at, durationMs);
-    if (stable !== undefined) stables.put(at, lowOf(stable), highOf(stable));
+    if (stability === undefined) return;
+    const { stable = 0n, token = 0n } = stability;
+    stables.put(at, lowOf(stable), highOf(stable));
+    tokens.put(at, lowOf(token), highOf(token));
+    this.#hasTokens ||= token > 0n;
   }
 
   /** Errors with the same message are interchangeable, because a message names the value, the rule and the section. */

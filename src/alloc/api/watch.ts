@@ -325,13 +325,21 @@ export class WatchStream {
     watch.latest = latest;
     watch.sentAtMs = nowMs;
     watch.risenAtMs = undefined;
-    this.#emit({ watchId: watch.id, stable, latest, latestStableInMs: latestStableInMs + spreadMs, epoch: BigInt(epoch), error: undefined });
+    this.#emit({
+      watchId: watch.id,
+      stable,
+      latest,
+      latestStableInMs: latestStableInMs + spreadMs,
+      token: 0n,
+      epoch: BigInt(epoch),
+      error: undefined,
+    });
   }
 
   #fail(watchId: number, error: SeqError): void {
     this.#remove(watchId);
     const detail = errorToDetail(error, this.#options.node.table?.version);
-    this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, error: detail });
+    this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, token: 0n, epoch: 0n, error: detail });
   }
 
   #remove(id: number): void {

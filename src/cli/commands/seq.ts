@@ -1,7 +1,7 @@
 import type { Argv } from 'yargs';
 import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
 import { formatDuration, parseDurationMs } from '../../base/duration.js';
-import { optional, SeqError, show } from '../../base/errors.js';
+import { SeqError, show } from '../../base/errors.js';
 import { type Counter, type CurrentSeq, SeqClient } from '../../client/client.js';
 import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, parseUid, SEQ_MAX } from '../../model/ids.js';
@@ -133,12 +133,14 @@ function addSettle(group: Argv<ConnectionFlags>, { output }: Streams, choose: Ch
       asLeaf(leaf)
         .positional('uid', UID)
         .option('id', ID)
-        .option('seq', { type: 'string', requiresArg: true, describe: 'Number under which the record was stored' })
-        .example('$0 seq settle 42 --id order-1017 --seq 5', 'Print inTime, late or unknown'),
+        .option('seq', { type: 'string', requiresArg: true, describe: 'Number that was reserved; no other is freed' })
+        .option('cancel', { type: 'boolean', default: false, describe: 'No record was or will be stored under this id' })
+        .example('$0 seq settle 42 --id order-1017 --seq 5', 'Print inTime, late or unknown')
+        .example('$0 seq settle 42 --id order-1018 --seq 6 --cancel', 'Free the number after a rollback'),
     (args) =>
       choose(async () => {
         const seq = args.seq === undefined ? undefined : parseSeqText('--seq', args.seq);
-        return seqSettle({ ...parseCounterArgs(args), id: args.id, seq }, output);
+        return seqSettle({ ...parseCounterArgs(args), id: args.id, seq, cancel: args.cancel }, output);
       }),
   );
 }
@@ -262,9 +264,12 @@ async function seqReserve(args: FloorArgs & { readonly id: string }, output: Out
 }
 
 /** `seqctl seq settle UID --id ID` prints the owner's verdict. */
-async function seqSettle(args: CounterArgs & { readonly id: string; readonly seq: bigint | undefined }, output: Output): Promise<number> {
+async function seqSettle(
+  args: CounterArgs & { readonly id: string; readonly seq: bigint | undefined; readonly cancel: boolean },
+  output: Output,
+): Promise<number> {
   await using client = await connect(args);
-  const outcome = await counterOf(client, args.counter).settle(args.id, optional('seq', args.seq));
+  const outcome = await counterOf(client, args.counter).settle(args.id, { seq: args.seq, cancel: args.cancel });
   print(output, args.output, { kind: 'Settlement', body: { ...args.counter, id: args.id, outcome }, table: `${outcome}\n` });
   return EXIT.ok;
 }

@@ -14,6 +14,8 @@ const TWO_32 = 2 ** 32;
 const INITIAL_CAPACITY = 16;
 /** A frame with more bytes of keys and reservation ids is full, because the next operation might not fit. */
 const TEXT_BYTES_FULL = TEXT_BYTES_PER_FRAME_MAX - KEY_BYTES_MAX - RESERVATION_ID_BYTES_MAX;
+/** The size of an operation's `settleSeqs` and `cancels`. It counts as text, so that servers of release 0.2.0 accept the frame. */
+const SETTLE_BYTES = 12;
 
 /** What distinguishes a reserve, settle or stable from a plain operation. */
 export interface Intent {
@@ -23,6 +25,10 @@ export interface Intent {
   readonly id: string;
   /** Whether the owner may know the id already, and so may answer with a number from the past. */
   readonly mayBeKnown: boolean;
+  /** For a settle, the number that the writer got, if any. */
+  readonly seq?: bigint | undefined;
+  /** Whether a settle says that no record was stored. */
+  readonly cancel?: boolean | undefined;
 }
 
 /** What the answer to a reserve, settle or stable carries besides its number. */
@@ -31,6 +37,8 @@ export interface AnswerDetail {
   readonly kind: number;
   readonly durationMs: number;
   readonly stable: bigint;
+  /** 0 if the answer has none. */
+  readonly token: bigint;
 }
 
 /**
@@ -145,6 +153,8 @@ interface Columns {
   readonly keys: TextColumnBuffer;
   readonly kinds: ColumnBuffer;
   readonly reservationIds: TextColumnBuffer;
+  readonly settleSeqs: ColumnBuffer;
+  readonly cancels: ColumnBuffer;
 }
 
 /** What each operation of a frame asked for. A uid and a floor take two words each, the low one first. */
@@ -165,6 +175,8 @@ export class SentFrame {
   hasCounts = false;
   /** Whether any operation has an intent. */
   hasIntents = false;
+  hasSettleSeqs = false;
+  hasCancels = false;
   /** Operations whose floor is not 0. */
   floorCount = 0;
   /** OrderChecker.returnCount at the time the frame was sent. */
@@ -196,6 +208,8 @@ export class SentFrame {
     this.opCount = 0;
     this.hasCounts = false;
     this.hasIntents = false;
+    this.hasSettleSeqs = false;
+    this.hasCancels = false;
     this.#textBytes = 0;
     this.floorCount = 0;
     this.span = undefined;
@@ -252,25 +266,31 @@ export class SentFrame {
   }
 
   /** Writes the keys and intents of the operations [from, to). Returns the end of those that fitted. */
-  #addTexts(ops: Ops, from: number, to: number, { keys, kinds, reservationIds }: Columns): number {
+  #addTexts(ops: Ops, from: number, to: number, columns: Columns): number {
+    const { keys, reservationIds } = columns;
     const { intent } = ops;
     if (intent !== undefined && !this.hasIntents) {
       this.hasIntents = true;
-      for (let index = 0; index < this.opCount; index++) {
-        kinds.put(index, OP_KIND.plain);
-        reservationIds.put(index, '');
-      }
+      for (let index = 0; index < this.opCount; index++) this.#putIntent(index, undefined, columns);
     }
     let end = from;
-    for (let index = this.opCount; end < to && this.#textBytes <= TEXT_BYTES_FULL; index++, end++) {
+    for (let index = this.opCount; end < to && this.#textBytes + (this.hasIntents ? index * SETTLE_BYTES : 0) <= TEXT_BYTES_FULL; index++, end++) {
       if (this.hasKeys) keys.put(index, ops.key?.(end) ?? '');
-      if (this.hasIntents) {
-        kinds.put(index, intent?.kind ?? OP_KIND.plain);
-        reservationIds.put(index, intent?.id ?? '');
-      }
+      if (this.hasIntents) this.#putIntent(index, intent, columns);
       this.#textBytes = (this.hasKeys ? keys.sizeBytes : 0) + (this.hasIntents ? reservationIds.sizeBytes : 0);
     }
     return end;
+  }
+
+  #putIntent(index: number, intent: Intent | undefined, { kinds, reservationIds, settleSeqs, cancels }: Columns): void {
+    const seq = intent?.seq;
+    const cancel = intent?.cancel === true;
+    kinds.put(index, intent?.kind ?? OP_KIND.plain);
+    reservationIds.put(index, intent?.id ?? '');
+    settleSeqs.put(index, seq === undefined ? 0 : lowOf(seq), seq === undefined ? 0 : highOf(seq));
+    cancels.put(index, Number(cancel));
+    this.hasSettleSeqs ||= seq !== undefined;
+    this.hasCancels ||= cancel;
   }
 
   /** A frame carries only one trace context. Further attempts link to the first, which leads to the server's spans. */
@@ -414,7 +434,8 @@ function readDetail(answer: Answer, { details }: OpsReply, at: number, { intent 
   answer.mayBeOld = false;
   if (details === undefined || details.kinds.low(at) === RESULT_KIND.plain) return;
   const kind = details.kinds.low(at);
-  answer.detail = { kind, durationMs: details.durationsMs.low(at), stable: kind === RESULT_KIND.stable ? details.stables.big(at) : 0n };
+  const stable = kind === RESULT_KIND.stable ? details.stables.big(at) : 0n;
+  answer.detail = { kind, durationMs: details.durationsMs.low(at), stable, token: details.tokens?.big(at) ?? 0n };
   answer.mayBeOld = intent?.mayBeKnown === true;
   // The latest number of a stable may be an upper bound without being listed as inexact.
   answer.isExact = false;

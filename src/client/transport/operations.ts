@@ -1,3 +1,4 @@
+import { optional } from '../../base/errors.js';
 import { stableAfterMsOf, type WriteTerms } from '../../model/stable.js';
 import { OP_KIND, RESULT_KIND } from '../../rpc/codec/exchange.js';
 import type { CallMethod } from '../metrics.js';
@@ -25,6 +26,8 @@ export interface Stability {
   readonly latest: bigint;
   /** `latest` is stable this long after the answer arrived, whatever happens to the owner. Includes clock drift. */
   readonly latestStableInMs: number;
+  /** An opaque value that changes with every settle of the counter, and with its owner. Absent before release 0.3.0. */
+  readonly token?: bigint;
 }
 
 /** How an operation on one counter is written in a frame, and how its answer is read. */
@@ -49,8 +52,9 @@ export function rangeOp(count: number): FrameOp<SeqRange> {
 /** `terms` returns the write terms of the counter's set at the time of the answer. */
 export function stabilityOp(terms: () => WriteTerms): FrameOp<Stability> {
   const read: FrameOp<Stability>['read'] = (latest, _isExact, detail) => {
-    if (detail?.kind === RESULT_KIND.stable) return { stable: detail.stable, latest, latestStableInMs: detail.durationMs };
-    if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs };
+    const token = optional('token', detail?.token === 0n ? undefined : detail?.token);
+    if (detail?.kind === RESULT_KIND.stable) return { stable: detail.stable, latest, latestStableInMs: detail.durationMs, ...token };
+    if (detail?.kind === RESULT_KIND.stableUnknown) return { latest, latestStableInMs: detail.durationMs, ...token };
     // A server of release 0.1.0 has answered `current`. An upper bound serves too, since all later numbers exceed it.
     return { latest, latestStableInMs: stableAfterMsOf(terms()) };
   };

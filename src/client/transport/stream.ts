@@ -40,6 +40,8 @@ const COLUMNS = {
   keys: new TextColumnBuffer({ lengthMax: OPS_PER_FRAME_MAX, bytesMax: TEXT_BYTES_PER_FRAME_MAX }),
   kinds: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
   reservationIds: new TextColumnBuffer({ lengthMax: OPS_PER_FRAME_MAX, bytesMax: TEXT_BYTES_PER_FRAME_MAX }),
+  settleSeqs: new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX }),
+  cancels: new ColumnBuffer({ width: 4, lengthMax: OPS_PER_FRAME_MAX }),
 };
 
 /** Supplies a stream with what the client knows from earlier replies, and processes new ones. */
@@ -208,6 +210,8 @@ export class OperationStream {
         keys: hasKeys ? keys : undefined,
         kinds: frame.hasIntents ? kinds : undefined,
         reservationIds: frame.hasIntents && reservationIds.sizeBytes > 0 ? reservationIds : undefined,
+        settleSeqs: frame.hasSettleSeqs ? COLUMNS.settleSeqs : undefined,
+        cancels: frame.hasCancels ? COLUMNS.cancels : undefined,
         counts: frame.hasCounts ? counts : undefined,
         floors: frame.floorCount === 0 ? undefined : { values: floors, places: floorIndexes, length: frame.floorCount },
         acknowledge: this.#stream === undefined,

@@ -247,6 +247,7 @@ class OwnerFeed {
     const { target, after } = subscriber;
     this.#scheduleFlush();
     this.#added.set(watchId, {
+      early: false,
       watchId,
       after,
       counter: typeof target === 'string' ? { $case: 'key', value: target } : { $case: 'uid', value: target },

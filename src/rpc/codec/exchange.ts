@@ -42,6 +42,10 @@ export interface OpsFrame extends FrameHeader {
   /** Values of OP_KIND, unchecked. `undefined` if every operation is plain. */
   readonly kinds?: Column | undefined;
   readonly reservationIds?: TextColumn | undefined;
+  /** The number of each settle, or 0. */
+  readonly settleSeqs?: Column | undefined;
+  /** Not 0 for a settle that cancels. */
+  readonly cancels?: Column | undefined;
   /** `undefined` if every operation asks for one number. */
   readonly counts: Column | undefined;
   /** `undefined` if no operation has a floor. */
@@ -59,6 +63,10 @@ export interface OutgoingFrame extends FrameHeader {
   readonly kinds?: ColumnBuffer | undefined;
   /** Has an empty text for each operation without an id. */
   readonly reservationIds?: TextColumnBuffer | undefined;
+  /** 8 bytes wide. */
+  readonly settleSeqs?: ColumnBuffer | undefined;
+  /** 4 bytes wide. */
+  readonly cancels?: ColumnBuffer | undefined;
   readonly counts: ColumnBuffer | undefined;
   readonly floors: OutgoingFloors | undefined;
   /** The W3C trace context. Defaults to ''. */
@@ -117,6 +125,8 @@ export interface ResultDetails<Values> {
   readonly durationsMs: Values;
   /** 8 bytes wide. */
   readonly stables: Values;
+  /** 8 bytes wide. `undefined` if no result has a token. */
+  readonly tokens?: Values | undefined;
 }
 
 interface ReplyHeader {
@@ -161,7 +171,7 @@ export const exchangeMethod: MethodDefinition<Buffer, OpsReply | SeqError> = {
   },
 };
 
-/** Just above the largest valid frame. A longer frame is rejected without decoding. */
+/** A longer frame is rejected without decoding. */
 const FRAME_BYTES_MAX = 64 * 1024;
 /** Maximum size of a message, excluding its columns and the fields that the generated code writes. */
 const HEAD_BYTES_MAX = 128;
@@ -185,9 +195,11 @@ const FRAME = {
   keys: { bytes: nested(11), ends: nested(12) },
   kinds: nested(13),
   reservationIds: { bytes: nested(14), ends: nested(15) },
+  settleSeqs: nested(17),
+  cancels: nested(18),
 };
 const REPLY = { id: varint(1), places: nested(2), epoch: varint(3), epochs: nested(4), seqs: nested(5), inexact: nested(6), errors: nested(7) };
-const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12) };
+const DETAILS = { kinds: nested(10), durationsMs: nested(11), stables: nested(12), tokens: nested(13) };
 const REPLY_ROUTING = 8;
 const OP_ERROR = { places: nested(1), error: nested(2) };
 
@@ -204,12 +216,15 @@ export const MESSAGE_SCRATCH = Buffer.allocUnsafeSlow(FRAME_BYTES_MAX);
 
 /** The result is a view of `scratch`, if that is given and large enough. */
 export function encodeOpsFrame(frame: OutgoingFrame, scratch?: Buffer): Buffer {
-  const { opCount, floors, keys, kinds, reservationIds, traceparent = '' } = frame;
+  const { opCount, floors, keys, kinds, reservationIds, settleSeqs, cancels, traceparent = '' } = frame;
   const floorCount = floors?.length ?? 0;
   const headBytes = traceparent === '' ? HEAD_BYTES_MAX : HEAD_BYTES_MAX + TRACEPARENT_BYTES;
   const valueBytes = 8 + (frame.counts === undefined ? 0 : 4) + (kinds === undefined ? 0 : 4) + (reservationIds === undefined ? 0 : 4);
+  const settleBytes = (settleSeqs === undefined ? 0 : 8) + (cancels === undefined ? 0 : 4);
   const textBytes = (keys?.sizeBytes ?? 0) + (reservationIds?.sizeBytes ?? 0);
-  const writer = new WireWriter(headBytes + opCount * valueBytes + floorCount * 12 + textBytes, scratch);
+  const writer = new WireWriter(headBytes + opCount * (valueBytes + settleBytes) + floorCount * 12 + textBytes, scratch);
+  writeColumn(writer, FRAME.cancels, cancels, opCount);
+  writeColumn(writer, FRAME.settleSeqs, settleSeqs, opCount);
   if (frame.acknowledge === true) writer.append(ACKNOWLEDGE_FIELD);
   if (reservationIds !== undefined) writeTexts(writer, FRAME.reservationIds, reservationIds, opCount);
   writeColumn(writer, FRAME.kinds, kinds, opCount);
@@ -236,6 +251,8 @@ export function decodeOpsFrame(bytes: Buffer): OpsFrame {
   if (counts !== undefined && counts.length !== opCount)
     throw invalid(`a frame has a count for each uid or none at all: ${opCount} uids, got ${counts.length} counts`);
   if (floors !== undefined) checkFloors(floors, opCount);
+  if ((frame.settleSeqs?.length ?? opCount) !== opCount || (frame.cancels?.length ?? opCount) !== opCount)
+    throw invalid(`settle_seqs and cancels have ${opCount} values or none, got ${frame.settleSeqs?.length ?? 0} and ${frame.cancels?.length ?? 0}`);
   if (frame.keys !== undefined || frame.kinds !== undefined || frame.reservationIds !== undefined) checkKeysAndKinds(frame);
   return frame;
 }
@@ -244,9 +261,10 @@ export function decodeOpsFrame(bytes: Buffer): OpsFrame {
 export function encodeOpsReply(reply: OutgoingReply, scratch?: Buffer): Buffer {
   const { opCount, inexact, details } = reply;
   const tail = encodeTail(reply);
-  const valueBytes = 8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 16);
+  const valueBytes = 8 + (reply.places === undefined ? 0 : 4) + (reply.epochs === undefined ? 0 : 8) + (details === undefined ? 0 : 24);
   const writer = new WireWriter(HEAD_BYTES_MAX + opCount * valueBytes + inexact.length * 4 + tail.length, scratch);
   if (details !== undefined) {
+    writeColumn(writer, DETAILS.tokens, details.tokens, opCount);
     writeColumn(writer, DETAILS.stables, details.stables, opCount);
     writeColumn(writer, DETAILS.durationsMs, details.durationsMs, opCount);
     writeColumn(writer, DETAILS.kinds, details.kinds, opCount);
@@ -287,6 +305,8 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
   const keys = readTexts(cursor, FRAME.keys, bytes, view);
   const kinds = readColumn(cursor, FRAME.kinds, view, 4);
   const reservationIds = readTexts(cursor, FRAME.reservationIds, bytes, view);
+  const settleSeqs = readColumn(cursor, FRAME.settleSeqs, view, 8);
+  const cancels = readColumn(cursor, FRAME.cancels, view, 4);
   const opCount = (keys?.ends ?? uids)?.length;
   if (!cursor.isValid || cursor.at !== bytes.length || opCount === undefined || !isUint32(id) || !isUint32(timeoutMs) || strict > 1) return undefined;
   return {
@@ -300,6 +320,8 @@ function decodeFrameFast(bytes: Buffer): OpsFrame | undefined {
     keys,
     kinds,
     reservationIds,
+    settleSeqs,
+    cancels,
     counts,
     floors: sparse(floors, floorPlaces),
     traceparent: '',
@@ -323,8 +345,10 @@ function decodeFrameSlow(bytes: Buffer): OpsFrame {
     keys,
     kinds: smallColumn(frame.kinds),
     reservationIds: textColumn(frame.reservationIds, frame.reservationIdEnds),
+    settleSeqs: optionalBigColumn(frame.settleSeqs),
+    cancels: smallColumn(frame.cancels),
     counts: smallColumn(counts),
-    floors: sparse(floors.length === 0 ? undefined : bigColumn(floors), smallColumn(floorPlaces)),
+    floors: sparse(optionalBigColumn(floors), smallColumn(floorPlaces)),
     traceparent,
     acknowledge: frame.acknowledge === true,
   };
@@ -367,7 +391,8 @@ function checkEnds(field: string, { bytes, ends }: TextColumn, opCount: number):
   if (last !== bytes.length) throw invalid(`the last of ${field} is the number of bytes, ${bytes.length}: got ${last}`);
 }
 
-function checkDetails({ kinds, durationsMs, stables }: ResultDetails<Column>, opCount: number): void {
+function checkDetails({ kinds, durationsMs, stables, tokens }: ResultDetails<Column>, opCount: number): void {
+  if (tokens !== undefined && tokens.length !== opCount) throw protocolError(`a reply with ${opCount} answers and ${tokens.length} tokens`);
   if (kinds.length === opCount && durationsMs.length === opCount && stables.length === opCount) return;
   throw protocolError(`a reply with ${opCount} answers, ${kinds.length} kinds, ${durationsMs.length} durations and ${stables.length} stable numbers`);
 }
@@ -385,6 +410,7 @@ function decodeReplyFast(bytes: Buffer): OpsReply | undefined {
     kinds,
     durationsMs: readColumn(cursor, DETAILS.durationsMs, view, 4) ?? NO_VALUES,
     stables: readColumn(cursor, DETAILS.stables, view, 8) ?? NO_VALUES,
+    tokens: readColumn(cursor, DETAILS.tokens, view, 8),
   };
   if (!cursor.isValid || cursor.at !== bytes.length || seqs === undefined || !isUint32(id)) return undefined;
   return { id, opCount: seqs.length, places, epoch, epochs, seqs, details, inexact: [], errors: [], routing: undefined, routingDelta: undefined };
@@ -400,9 +426,14 @@ function decodeReplySlow(bytes: Buffer): OpsReply {
     opCount: seqs.length,
     places: smallColumn(places),
     epoch: numberFromWire(epoch, 'epoch'),
-    epochs: epochs.length === 0 ? undefined : bigColumn(epochs),
+    epochs: optionalBigColumn(epochs),
     seqs: bigColumn(seqs),
-    details: kinds && { kinds, durationsMs: smallColumn(reply.durationsMs) ?? NO_VALUES, stables: bigColumn(reply.stables) },
+    details: kinds && {
+      kinds,
+      durationsMs: smallColumn(reply.durationsMs) ?? NO_VALUES,
+      stables: bigColumn(reply.stables),
+      tokens: optionalBigColumn(reply.tokens),
+    },
     inexact,
     errors: expandErrors(errors, seqs.length, (at) => places[at] ?? at),
     routing,
@@ -515,6 +546,10 @@ function bigColumn(values: readonly bigint[]): Column {
   const buffer = new ColumnBuffer({ width: 8, lengthMax: values.length });
   for (const [index, value] of values.entries()) buffer.put(index, Number(value & 0xffff_ffffn), Number(value >> 32n));
   return buffer.column(values.length);
+}
+
+function optionalBigColumn(values: readonly bigint[]): Column | undefined {
+  return values.length === 0 ? undefined : bigColumn(values);
 }
 
 function smallColumn(values: readonly number[]): Column | undefined {

@@ -3,7 +3,7 @@ import { SeqError } from '../../base/errors.js';
 import { toBigInt } from '../../base/uint64.js';
 import { writeText } from '../../model/keys.js';
 
-/** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1, and tags have one byte. */
+/** Protobuf primitives for the hand-written codecs. Numbers are at most 2^53-1. Only length-delimited fields may have a tag of two bytes. */
 
 /** The payload bits and the continuation bit of a varint byte. */
 const PAYLOAD_BITS = 0x7f;
@@ -52,7 +52,7 @@ export class WireWriter {
     this.#at -= data.length;
     this.#buffer.set(data, this.#at);
     this.#varint(data.length);
-    this.#buffer[--this.#at] = tag;
+    this.#varint(tag);
   }
 
   /** Writes the header that turns the bytes up to `end` into a nested message. */
@@ -122,8 +122,10 @@ export class WireCursor {
 
   /** Enters a nested message and returns its end offset. Returns NaN if the tag differs or the message is truncated. */
   enter(tag: number): number {
-    if (this.#bytes[this.#at] !== tag) return Number.NaN;
-    this.#at += 1;
+    const isLong = tag >= CONTINUATION_BIT;
+    if (this.#bytes[this.#at] !== (isLong ? (tag & PAYLOAD_BITS) | CONTINUATION_BIT : tag)) return Number.NaN;
+    if (isLong && this.#bytes[this.#at + 1] !== tag >>> 7) return Number.NaN;
+    this.#at += isLong ? 2 : 1;
     const end = this.#varint() + this.#at;
     if (end <= this.end) return end;
     this.#isValid = false;

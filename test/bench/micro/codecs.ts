@@ -37,6 +37,8 @@ export function codecs(): void {
     kinds: [],
     reservationIds: Buffer.alloc(0),
     reservationIdEnds: [],
+    settleSeqs: [],
+    cancels: [],
   };
   const bigs = (from: number): bigint[] => Array.from({ length: OPS }, (_, place) => BigInt(from + place));
   const half = <Value>(values: readonly Value[]): Value[] => values.filter((_, place) => place % 2 === 0);
@@ -68,6 +70,7 @@ export function codecs(): void {
     kinds: [],
     durationsMs: [],
     stables: [],
+    tokens: [],
     errors: [],
     routing: undefined,
     routingDelta: undefined,

@@ -34,6 +34,7 @@ const NO_REPLY = {
   kinds: [],
   durationsMs: [],
   stables: [],
+  tokens: [],
   errors: [],
   routing: undefined,
   routingDelta: undefined,

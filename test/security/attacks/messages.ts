@@ -30,6 +30,8 @@ const FIRST_FRAME = message(
     kinds: [],
     reservationIds: Buffer.alloc(0),
     reservationIdEnds: [],
+    settleSeqs: [],
+    cancels: [],
   }).finish(),
 );
 /** An HTTP/2 frame, about. */

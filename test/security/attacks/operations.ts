@@ -112,6 +112,8 @@ function framed(fields: Partial<OpsFrame> & { readonly id: number }): Buffer {
       kinds: [],
       reservationIds: Buffer.alloc(0),
       reservationIdEnds: [],
+      settleSeqs: [],
+      cancels: [],
       ...fields,
     }).finish(),
   );

@@ -129,6 +129,8 @@ function opsFrame(id: number, opCount: number): Buffer {
       kinds: [],
       reservationIds: Buffer.alloc(0),
       reservationIdEnds: [],
+      settleSeqs: [],
+      cancels: [],
     }).finish(),
   );
 }

@@ -35,6 +35,7 @@ export class FakeStream extends EventEmitter {
       kinds: [],
       durationsMs: [],
       stables: [],
+      tokens: [],
       routing: undefined,
       routingDelta: undefined,
       ...reply,

@@ -114,6 +114,9 @@ describe('counters on a MemorySeqServer', () => {
       floor: 0n,
       after: 0n,
       waitMs: 5_000,
+      token: 0n,
+      seq: 0n,
+      cancel: false,
       strict: false,
     } as const;
     const options = { timeoutMs: 10_000 };

@@ -27,6 +27,8 @@ const EMPTY: OpsFrame = {
   kinds: [],
   reservationIds: Buffer.alloc(0),
   reservationIdEnds: [],
+  settleSeqs: [],
+  cancels: [],
 };
 /** A frame that our own code would not write. */
 const wireFrame = (fields: Partial<OpsFrame>): Uint8Array => OpsFrame.encode({ ...EMPTY, ...fields }).finish();

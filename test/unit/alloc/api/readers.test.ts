@@ -190,7 +190,7 @@ describe('readers of an AllocSvr', () => {
 
   describe('a watch', () => {
     let stream: FakeWatch;
-    const watchOf = (uid: number) => ({ watchId: uid, counter: counterOf(BigInt(uid)), after: 0n });
+    const watchOf = (uid: number) => ({ watchId: uid, counter: counterOf(BigInt(uid)), after: 0n, early: false });
     const eventsWithin = async (ms: number): Promise<string[]> => {
       await fixture.clock.elapse(ms);
       return stream.take();

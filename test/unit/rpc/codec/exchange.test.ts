@@ -147,6 +147,8 @@ const EMPTY_FRAME: wire.OpsFrame = {
   kinds: [],
   reservationIds: Buffer.alloc(0),
   reservationIdEnds: [],
+  settleSeqs: [],
+  cancels: [],
   id: 0,
   routingVersion: undefined,
   heardVersion: undefined,
@@ -162,6 +164,7 @@ const EMPTY_REPLY: wire.OpsReply = {
   kinds: [],
   durationsMs: [],
   stables: [],
+  tokens: [],
   id: 0,
   places: [],
   epoch: 0n,
@@ -201,8 +204,12 @@ function randomFrame(random: SeededRandom) {
   const [routingVersion, heardVersion] = [randomVersion(random), randomVersion(random)];
   const [keys, ids] = [randomTexts(random, opCount), randomTexts(random, opCount)];
   const kinds = random.chance(0.3) ? randomSmalls(random, opCount) : [];
+  const settleSeqs = random.chance(0.3) ? randomBigs(random, opCount) : [];
+  const cancels = random.chance(0.3) ? randomSmalls(random, opCount) : [];
   const byHand = {
     ...head,
+    settleSeqs: settleSeqs.length === 0 ? undefined : bigBuffer(settleSeqs),
+    cancels: cancels.length === 0 ? undefined : smallBuffer(cancels),
     keys: keys.column,
     reservationIds: ids.column,
     kinds: kinds.length === 0 ? undefined : smallBuffer(kinds),
@@ -216,7 +223,18 @@ function randomFrame(random: SeededRandom) {
   const floorPlaces = places.length === opCount ? [] : places;
   const versions = { routingVersion: wireVersion(routingVersion), heardVersion: wireVersion(heardVersion) };
   const texts = { keys: keys.bytes, keyEnds: keys.ends, reservationIds: ids.bytes, reservationIdEnds: ids.ends };
-  const plain = { ...head, ...versions, ...texts, kinds, uids: keys.column === undefined ? uids : [], counts, floors, floorPlaces };
+  const plain = {
+    ...head,
+    ...versions,
+    ...texts,
+    kinds,
+    settleSeqs,
+    cancels,
+    uids: keys.column === undefined ? uids : [],
+    counts,
+    floors,
+    floorPlaces,
+  };
   return { byHand, plain };
 }
 
@@ -252,9 +270,18 @@ function randomReply(random: SeededRandom) {
   const other = { ...detail, message: 'no, either' };
   const detailCount = random.chance(0.2) ? opCount : 0;
   const [kinds, durationsMs, stables] = [randomSmalls(random, detailCount), randomSmalls(random, detailCount), randomBigs(random, detailCount)];
+  const tokens = random.chance(0.5) ? randomBigs(random, detailCount) : [];
   const byHand = {
     ...head,
-    details: detailCount === 0 ? undefined : { kinds: smallBuffer(kinds), durationsMs: smallBuffer(durationsMs), stables: bigBuffer(stables) },
+    details:
+      detailCount === 0
+        ? undefined
+        : {
+            kinds: smallBuffer(kinds),
+            durationsMs: smallBuffer(durationsMs),
+            stables: bigBuffer(stables),
+            tokens: tokens.length === 0 ? undefined : bigBuffer(tokens),
+          },
     errors: failed.map((place, at) => ({ place, error: at % 2 === 0 ? detail : other })),
     opCount,
     epoch,
@@ -266,7 +293,7 @@ function randomReply(random: SeededRandom) {
     const its = failed.filter((_, at) => at % 2 === first);
     return its.length === 0 ? [] : [{ places: its.length === opCount ? [] : its, error }];
   });
-  return { byHand, plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs, kinds, durationsMs, stables } };
+  return { byHand, plain: { ...head, errors, epoch: BigInt(epoch), places, epochs, seqs, kinds, durationsMs, stables, tokens } };
 }
 
 function randomBigs(random: SeededRandom, count: number): bigint[] {
@@ -308,11 +335,19 @@ function smalls(column: Column): number[] {
   return Array.from({ length: column.length }, (_, index) => column.low(index));
 }
 
-function shownFrame({ uids, counts, floors, opCount, keys, kinds, reservationIds, ...head }: OpsFrame) {
+function shownFrame({ uids, counts, floors, opCount, keys, kinds, reservationIds, settleSeqs, cancels, ...head }: OpsFrame) {
   expect(opCount).to.equal((keys?.ends ?? uids).length);
   const shown = floors && ones(opCount).map((_, place) => floors.bigFor(place));
   const texts = [keys, reservationIds].flatMap((column) => (column === undefined ? ['', []] : [column.bytes.toString('hex'), smalls(column.ends)]));
-  return { ...head, texts, kinds: kinds === undefined ? [] : smalls(kinds), uids: bigs(uids), counts: counts && smalls(counts), floors: shown };
+  return {
+    ...head,
+    texts,
+    settles: [settleSeqs ? bigs(settleSeqs) : [], cancels ? smalls(cancels) : []],
+    kinds: kinds === undefined ? [] : smalls(kinds),
+    uids: bigs(uids),
+    counts: counts && smalls(counts),
+    floors: shown,
+  };
 }
 
 function shownPlainFrame(frame: wire.OpsFrame) {
@@ -331,6 +366,7 @@ function shownPlainFrame(frame: wire.OpsFrame) {
     uids,
     texts: [frame.keys.toString('hex'), frame.keyEnds, frame.reservationIds.toString('hex'), frame.reservationIdEnds],
     kinds: frame.kinds,
+    settles: [frame.settleSeqs, frame.cancels],
     counts: counts.length === 0 ? undefined : counts,
     floors: floors.length === 0 ? undefined : [...uids, ...frame.keyEnds].map((_, place) => floorAt.get(place) ?? 0n),
   };
@@ -340,18 +376,18 @@ function shownReply({ seqs, places, epochs, opCount, details, ...head }: OpsRepl
   expect(opCount).to.equal(seqs.length);
   return {
     ...head,
-    details: details && [smalls(details.kinds), smalls(details.durationsMs), bigs(details.stables)],
+    details: details && [smalls(details.kinds), smalls(details.durationsMs), bigs(details.stables), details.tokens ? bigs(details.tokens) : []],
     seqs: bigs(seqs),
     places: places && smalls(places),
     epochs: epochs && bigs(epochs),
   };
 }
 
-function shownPlainReply({ seqs, places, epochs, epoch, errors, kinds, durationsMs, stables, ...rest }: wire.OpsReply) {
+function shownPlainReply({ seqs, places, epochs, epoch, errors, kinds, durationsMs, stables, tokens, ...rest }: wire.OpsReply) {
   const all = places.length === 0 ? seqs.map((_, at) => at) : places;
   return {
     ...rest,
-    details: kinds.length === 0 ? undefined : [kinds, durationsMs, stables],
+    details: kinds.length === 0 ? undefined : [kinds, durationsMs, stables, tokens],
     errors: errors.flatMap(({ places: its, error }) => (its.length === 0 ? all : its).map((place) => ({ place, error }))),
     epoch: Number(epoch),
     seqs,

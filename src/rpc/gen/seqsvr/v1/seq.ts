@@ -300,7 +300,11 @@ export interface ReserveResponse {
     | RoutingTable
     | undefined;
   /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
-  routingDelta?: RoutingDelta | undefined;
+  routingDelta?:
+    | RoutingDelta
+    | undefined;
+  /** Set only for a failed item of ReserveMany, whose other fields are then meaningless. */
+  error?: ErrorDetail | undefined;
 }
 
 export interface SettleRequest {
@@ -325,6 +329,17 @@ export interface SettleRequest {
     | undefined;
   /** See NextRequest.strict. */
   strict: boolean;
+  /**
+   * The number that the writer got for this id, or 0 if it got none. If the owner has reserved another number for the
+   * id, it frees nothing and answers SETTLE_OUTCOME_UNKNOWN. Servers before release 0.3.0 ignore it.
+   */
+  seq: bigint;
+  /**
+   * True if no record was or will be stored under this id. The verdict is then SETTLE_OUTCOME_LATE, and a Reserve that
+   * arrives afterwards holds nothing. Never cancel an id that another attempt may still be using. Servers before
+   * release 0.3.0 treat the call as an ordinary Settle.
+   */
+  cancel: boolean;
 }
 
 export interface SettleResponse {
@@ -342,7 +357,11 @@ export interface SettleResponse {
     | RoutingTable
     | undefined;
   /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
-  routingDelta?: RoutingDelta | undefined;
+  routingDelta?:
+    | RoutingDelta
+    | undefined;
+  /** Set only for a failed item of SettleMany, whose other fields are then meaningless. */
+  error?: ErrorDetail | undefined;
 }
 
 export interface StableRequest {
@@ -355,7 +374,10 @@ export interface StableRequest {
     /** The counter of a key. See NextKeyRequest.key. */
     { $case: "key"; value: string }
     | undefined;
-  /** The reader's cursor: a stable number that this reader got earlier, or 0. It only decides when a wait ends. */
+  /**
+   * The reader's cursor: a stable number that this reader got earlier, or 0. It only decides when a wait ends. If
+   * `latest` is below it, repeat the call with `strict`. If it still is, the cursor is not from this counter.
+   */
   after: bigint;
   /**
    * How long to wait while the stable number is unknown or not above `after`. The wait is cut to 60,000 and ends just
@@ -372,6 +394,8 @@ export interface StableRequest {
     | undefined;
   /** See NextRequest.strict. */
   strict: boolean;
+  /** The `token` of an earlier answer. The wait then also ends when the token differs. 0: it does not. */
+  token: bigint;
 }
 
 export interface StableResponse {
@@ -391,6 +415,98 @@ export interface StableResponse {
   latestStableInMs: number;
   /** The epoch of the section. */
   epoch: bigint;
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?:
+    | RoutingDelta
+    | undefined;
+  /**
+   * An opaque value that changes whenever a writer of this counter settles, and with its owner. After a change, records
+   * in (cursor, latest] may be SHOWN early, but the cursor still moves only to `stable`. 0 before release 0.3.0.
+   */
+  token: bigint;
+  /** Set only for a failed item of StableMany, whose other fields are then meaningless. */
+  error?: ErrorDetail | undefined;
+}
+
+/** The encoded request has at most 1 MiB. */
+export interface ReserveManyRequest {
+  /** At most 1,000 items, for uids or keys. Their versions and `strict` are ignored. They may share one id. */
+  items: ReserveRequest[];
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface ReserveManyResponse {
+  /** One item for each of the request, in order. They carry no routing table. */
+  items: ReserveResponse[];
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?: RoutingDelta | undefined;
+}
+
+/** The encoded request has at most 1 MiB. */
+export interface SettleManyRequest {
+  /** At most 1,000 items, for uids or keys. Their versions and `strict` are ignored. */
+  items: SettleRequest[];
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+}
+
+export interface SettleManyResponse {
+  /** One item for each of the request, in order. They carry no routing table. */
+  items: SettleResponse[];
+  /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
+  routing?:
+    | RoutingTable
+    | undefined;
+  /** The changes since the caller's routing table. Absent if that is up to date or `routing` is set. */
+  routingDelta?: RoutingDelta | undefined;
+}
+
+/** The encoded request has at most 1 MiB. */
+export interface StableManyRequest {
+  /** At most 1,000 items, for uids or keys. Their versions, `wait_ms` and `strict` are ignored. */
+  items: StableRequest[];
+  /** The version of the caller's routing table. If absent, the response includes the table. */
+  routingVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.heard_version. */
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See NextRequest.strict. */
+  strict: boolean;
+  /** See StableRequest.wait_ms. */
+  waitMs: number;
+}
+
+export interface StableManyResponse {
+  /** One item for each of the request, in order. They carry no routing table. */
+  items: StableResponse[];
   /** The newest routing table. Absent if the caller's is up to date or `routing_delta` is set. */
   routing?:
     | RoutingTable
@@ -426,6 +542,8 @@ export interface WatchedCounter {
   watchId: number;
   /** See StableRequest.after. */
   after: bigint;
+  /** If true, a change of the token is also reported. Servers before release 0.3.0 ignore it. */
+  early: boolean;
 }
 
 /**
@@ -464,12 +582,20 @@ export interface WatchEvent {
   /** The epoch of the section. */
   epoch: bigint;
   /** If set, this watch has ended and only `watch_id` is valid. Handle it like the error of a call. */
-  error?: ErrorDetail | undefined;
+  error?:
+    | ErrorDetail
+    | undefined;
+  /**
+   * See StableResponse.token. Only for `early` watches. After a crash it is 0 for a while for idle counters, if there
+   * are many.
+   */
+  token: bigint;
 }
 
 /**
  * A batch of 1 to 1,024 operations in columns. Operation i consists of uids[i] or key i, counts[i] and an optional
- * floor. A frame has uids or keys, never both. Its `keys` and `reservation_ids` have at most 30,000 bytes together.
+ * floor. A frame has uids or keys, never both. Its `keys` and `reservation_ids` have at most 30,000 bytes together,
+ * and the whole frame at most 65,536.
  */
 export interface OpsFrame {
   /** An id chosen by the caller. It must be unique among the unanswered frames of the stream. */
@@ -527,7 +653,13 @@ export interface OpsFrame {
    * its unanswered frames can then send the next one. It applies to this frame and all later ones of the stream.
    * Servers before release 0.3.0 ignore it.
    */
-  acknowledge?: boolean | undefined;
+  acknowledge?:
+    | boolean
+    | undefined;
+  /** For each operation, SettleRequest.seq, or 0 for other kinds. Empty: 0 for all. */
+  settleSeqs: bigint[];
+  /** For each operation, 1 for a Settle with SettleRequest.cancel, or else 0. Empty: 0 for all. */
+  cancels: number[];
 }
 
 /**
@@ -576,6 +708,8 @@ export interface OpsReply {
   durationsMs: number[];
   /** For each result, the stable number if its kind is 5, or else 0. Empty if `kinds` is empty. */
   stables: bigint[];
+  /** For each result, StableResponse.token if its kind is 5 or 6, or else 0. Empty: 0 for all. */
+  tokens: bigint[];
 }
 
 export interface OpError {
@@ -1948,7 +2082,7 @@ export const ReserveRequest: MessageFns<ReserveRequest> = {
 };
 
 function createBaseReserveResponse(): ReserveResponse {
-  return { seq: 0n, lastsMs: 0, epoch: 0n, routing: undefined, routingDelta: undefined };
+  return { seq: 0n, lastsMs: 0, epoch: 0n, routing: undefined, routingDelta: undefined, error: undefined };
 }
 
 export const ReserveResponse: MessageFns<ReserveResponse> = {
@@ -1973,6 +2107,9 @@ export const ReserveResponse: MessageFns<ReserveResponse> = {
     }
     if (message.routingDelta !== undefined) {
       RoutingDelta.encode(message.routingDelta, writer.uint32(42).fork()).join();
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -2030,6 +2167,14 @@ export const ReserveResponse: MessageFns<ReserveResponse> = {
             message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2044,7 +2189,15 @@ export const ReserveResponse: MessageFns<ReserveResponse> = {
 };
 
 function createBaseSettleRequest(): SettleRequest {
-  return { counter: undefined, id: "", routingVersion: undefined, heardVersion: undefined, strict: false };
+  return {
+    counter: undefined,
+    id: "",
+    routingVersion: undefined,
+    heardVersion: undefined,
+    strict: false,
+    seq: 0n,
+    cancel: false,
+  };
 }
 
 export const SettleRequest: MessageFns<SettleRequest> = {
@@ -2071,6 +2224,15 @@ export const SettleRequest: MessageFns<SettleRequest> = {
     }
     if (message.strict !== false) {
       writer.uint32(48).bool(message.strict);
+    }
+    if (message.seq !== 0n) {
+      if (BigInt.asUintN(64, message.seq) !== message.seq) {
+        throw new globalThis.Error("value provided for field message.seq of type uint64 too large");
+      }
+      writer.uint32(56).uint64(message.seq);
+    }
+    if (message.cancel !== false) {
+      writer.uint32(64).bool(message.cancel);
     }
     return writer;
   },
@@ -2136,6 +2298,22 @@ export const SettleRequest: MessageFns<SettleRequest> = {
             message.strict = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.seq = reader.uint64() as bigint;
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.cancel = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2150,7 +2328,7 @@ export const SettleRequest: MessageFns<SettleRequest> = {
 };
 
 function createBaseSettleResponse(): SettleResponse {
-  return { outcome: 0, seq: 0n, epoch: 0n, routing: undefined, routingDelta: undefined };
+  return { outcome: 0, seq: 0n, epoch: 0n, routing: undefined, routingDelta: undefined, error: undefined };
 }
 
 export const SettleResponse: MessageFns<SettleResponse> = {
@@ -2175,6 +2353,9 @@ export const SettleResponse: MessageFns<SettleResponse> = {
     }
     if (message.routingDelta !== undefined) {
       RoutingDelta.encode(message.routingDelta, writer.uint32(42).fork()).join();
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -2232,6 +2413,14 @@ export const SettleResponse: MessageFns<SettleResponse> = {
             message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2253,6 +2442,7 @@ function createBaseStableRequest(): StableRequest {
     routingVersion: undefined,
     heardVersion: undefined,
     strict: false,
+    token: 0n,
   };
 }
 
@@ -2286,6 +2476,12 @@ export const StableRequest: MessageFns<StableRequest> = {
     }
     if (message.strict !== false) {
       writer.uint32(56).bool(message.strict);
+    }
+    if (message.token !== 0n) {
+      if (BigInt.asUintN(64, message.token) !== message.token) {
+        throw new globalThis.Error("value provided for field message.token of type uint64 too large");
+      }
+      writer.uint32(64).uint64(message.token);
     }
     return writer;
   },
@@ -2359,6 +2555,14 @@ export const StableRequest: MessageFns<StableRequest> = {
             message.strict = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.token = reader.uint64() as bigint;
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2373,7 +2577,16 @@ export const StableRequest: MessageFns<StableRequest> = {
 };
 
 function createBaseStableResponse(): StableResponse {
-  return { stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, routing: undefined, routingDelta: undefined };
+  return {
+    stable: undefined,
+    latest: 0n,
+    latestStableInMs: 0,
+    epoch: 0n,
+    routing: undefined,
+    routingDelta: undefined,
+    token: 0n,
+    error: undefined,
+  };
 }
 
 export const StableResponse: MessageFns<StableResponse> = {
@@ -2404,6 +2617,15 @@ export const StableResponse: MessageFns<StableResponse> = {
     }
     if (message.routingDelta !== undefined) {
       RoutingDelta.encode(message.routingDelta, writer.uint32(50).fork()).join();
+    }
+    if (message.token !== 0n) {
+      if (BigInt.asUintN(64, message.token) !== message.token) {
+        throw new globalThis.Error("value provided for field message.token of type uint64 too large");
+      }
+      writer.uint32(56).uint64(message.token);
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -2463,6 +2685,474 @@ export const StableResponse: MessageFns<StableResponse> = {
           }
           case 6: {
             if (tag !== 50) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.token = reader.uint64() as bigint;
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReserveManyRequest(): ReserveManyRequest {
+  return { items: [], routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const ReserveManyRequest: MessageFns<ReserveManyRequest> = {
+  encode(message: ReserveManyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.items) {
+      ReserveRequest.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(18).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(32).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReserveManyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReserveManyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.items.push(ReserveRequest.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReserveManyResponse(): ReserveManyResponse {
+  return { items: [], routing: undefined, routingDelta: undefined };
+}
+
+export const ReserveManyResponse: MessageFns<ReserveManyResponse> = {
+  encode(message: ReserveManyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.items) {
+      ReserveResponse.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(18).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReserveManyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReserveManyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.items.push(ReserveResponse.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSettleManyRequest(): SettleManyRequest {
+  return { items: [], routingVersion: undefined, heardVersion: undefined, strict: false };
+}
+
+export const SettleManyRequest: MessageFns<SettleManyRequest> = {
+  encode(message: SettleManyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.items) {
+      SettleRequest.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(18).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(32).bool(message.strict);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SettleManyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSettleManyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.items.push(SettleRequest.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSettleManyResponse(): SettleManyResponse {
+  return { items: [], routing: undefined, routingDelta: undefined };
+}
+
+export const SettleManyResponse: MessageFns<SettleManyResponse> = {
+  encode(message: SettleManyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.items) {
+      SettleResponse.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(18).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SettleManyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSettleManyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.items.push(SettleResponse.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.routingDelta = RoutingDelta.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStableManyRequest(): StableManyRequest {
+  return { items: [], routingVersion: undefined, heardVersion: undefined, strict: false, waitMs: 0 };
+}
+
+export const StableManyRequest: MessageFns<StableManyRequest> = {
+  encode(message: StableManyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.items) {
+      StableRequest.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routingVersion !== undefined) {
+      Version.encode(message.routingVersion, writer.uint32(18).fork()).join();
+    }
+    if (message.heardVersion !== undefined) {
+      Version.encode(message.heardVersion, writer.uint32(26).fork()).join();
+    }
+    if (message.strict !== false) {
+      writer.uint32(32).bool(message.strict);
+    }
+    if (message.waitMs !== 0) {
+      writer.uint32(40).uint32(message.waitMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StableManyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStableManyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.items.push(StableRequest.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routingVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.strict = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.waitMs = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStableManyResponse(): StableManyResponse {
+  return { items: [], routing: undefined, routingDelta: undefined };
+}
+
+export const StableManyResponse: MessageFns<StableManyResponse> = {
+  encode(message: StableManyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.items) {
+      StableResponse.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.routing !== undefined) {
+      RoutingTable.encode(message.routing, writer.uint32(18).fork()).join();
+    }
+    if (message.routingDelta !== undefined) {
+      RoutingDelta.encode(message.routingDelta, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StableManyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStableManyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.items.push(StableResponse.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.routing = RoutingTable.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
               break;
             }
 
@@ -2565,7 +3255,7 @@ export const WatchCountersRequest: MessageFns<WatchCountersRequest> = {
 };
 
 function createBaseWatchedCounter(): WatchedCounter {
-  return { counter: undefined, watchId: 0, after: 0n };
+  return { counter: undefined, watchId: 0, after: 0n, early: false };
 }
 
 export const WatchedCounter: MessageFns<WatchedCounter> = {
@@ -2589,6 +3279,9 @@ export const WatchedCounter: MessageFns<WatchedCounter> = {
         throw new globalThis.Error("value provided for field message.after of type uint64 too large");
       }
       writer.uint32(32).uint64(message.after);
+    }
+    if (message.early !== false) {
+      writer.uint32(40).bool(message.early);
     }
     return writer;
   },
@@ -2636,6 +3329,14 @@ export const WatchedCounter: MessageFns<WatchedCounter> = {
             }
 
             message.after = reader.uint64() as bigint;
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.early = reader.bool();
             continue;
           }
         }
@@ -2720,7 +3421,7 @@ export const WatchCountersResponse: MessageFns<WatchCountersResponse> = {
 };
 
 function createBaseWatchEvent(): WatchEvent {
-  return { watchId: 0, stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, error: undefined };
+  return { watchId: 0, stable: undefined, latest: 0n, latestStableInMs: 0, epoch: 0n, error: undefined, token: 0n };
 }
 
 export const WatchEvent: MessageFns<WatchEvent> = {
@@ -2751,6 +3452,12 @@ export const WatchEvent: MessageFns<WatchEvent> = {
     }
     if (message.error !== undefined) {
       ErrorDetail.encode(message.error, writer.uint32(50).fork()).join();
+    }
+    if (message.token !== 0n) {
+      if (BigInt.asUintN(64, message.token) !== message.token) {
+        throw new globalThis.Error("value provided for field message.token of type uint64 too large");
+      }
+      writer.uint32(56).uint64(message.token);
     }
     return writer;
   },
@@ -2816,6 +3523,14 @@ export const WatchEvent: MessageFns<WatchEvent> = {
             message.error = ErrorDetail.decode(reader, reader.uint32());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.token = reader.uint64() as bigint;
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2847,6 +3562,8 @@ function createBaseOpsFrame(): OpsFrame {
     reservationIds: Buffer.alloc(0),
     reservationIdEnds: [],
     acknowledge: undefined,
+    settleSeqs: [],
+    cancels: [],
   };
 }
 
@@ -2933,6 +3650,23 @@ export const OpsFrame: MessageFns<OpsFrame> = {
     }
     if (message.acknowledge !== undefined) {
       writer.uint32(128).bool(message.acknowledge);
+    }
+    if (message.settleSeqs.length !== 0) {
+      writer.uint32(138).fork();
+      for (const v of message.settleSeqs) {
+        if (BigInt.asUintN(64, v) !== v) {
+          throw new globalThis.Error("a value provided in array field settleSeqs of type fixed64 is too large");
+        }
+        writer.fixed64(v);
+      }
+      writer.join();
+    }
+    if (message.cancels.length !== 0) {
+      writer.uint32(146).fork();
+      for (const v of message.cancels) {
+        writer.fixed32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -3148,6 +3882,42 @@ export const OpsFrame: MessageFns<OpsFrame> = {
             message.acknowledge = reader.bool();
             continue;
           }
+          case 17: {
+            if (tag === 137) {
+              message.settleSeqs.push(reader.fixed64() as bigint);
+
+              continue;
+            }
+
+            if (tag === 138) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.settleSeqs.push(reader.fixed64() as bigint);
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 18: {
+            if (tag === 149) {
+              message.cancels.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 146) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.cancels.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3175,6 +3945,7 @@ function createBaseOpsReply(): OpsReply {
     kinds: [],
     durationsMs: [],
     stables: [],
+    tokens: [],
   };
 }
 
@@ -3251,6 +4022,16 @@ export const OpsReply: MessageFns<OpsReply> = {
       for (const v of message.stables) {
         if (BigInt.asUintN(64, v) !== v) {
           throw new globalThis.Error("a value provided in array field stables of type fixed64 is too large");
+        }
+        writer.fixed64(v);
+      }
+      writer.join();
+    }
+    if (message.tokens.length !== 0) {
+      writer.uint32(106).fork();
+      for (const v of message.tokens) {
+        if (BigInt.asUintN(64, v) !== v) {
+          throw new globalThis.Error("a value provided in array field tokens of type fixed64 is too large");
         }
         writer.fixed64(v);
       }
@@ -3431,6 +4212,24 @@ export const OpsReply: MessageFns<OpsReply> = {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
                 message.stables.push(reader.fixed64() as bigint);
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 13: {
+            if (tag === 105) {
+              message.tokens.push(reader.fixed64() as bigint);
+
+              continue;
+            }
+
+            if (tag === 106) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.tokens.push(reader.fixed64() as bigint);
               }
 
               continue;
@@ -3671,8 +4470,8 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
  * A writer does this for each record:
  *  1. Note the time, make a new random id and call Reserve. Retries use the same id and keep the noted time.
  *  2. Store the record under `seq`. Give up when `lasts_ms` has passed since the noted time.
- *  3. Call Settle, but only if the record is certainly committed or certainly never will be. After an error with an
- *     unknown outcome, do nothing: the reservation expires.
+ *  3. Call Settle with `seq` once the record is certainly committed, and with `cancel` if it certainly never will be.
+ *     After an error with an unknown outcome, do nothing: the reservation expires.
  *  4. If the record was late (see SettleOutcome), start again and store it under the new number, as an upsert.
  *
  * A reader keeps a cursor, which starts at 0, and repeats this:
@@ -3681,7 +4480,8 @@ export const GetRouteResponse: MessageFns<GetRouteResponse> = {
  *     lagging replica or an older transaction does not qualify.
  *  3. Save `stable` as the cursor if it is higher. Never save the highest number that was read.
  *
- * Servers of release 0.1.0 answer UNIMPLEMENTED to the methods for keys and readers.
+ * Servers of release 0.1.0 answer UNIMPLEMENTED to the methods for keys and readers, and those of 0.2.0 to ReserveMany,
+ * SettleMany and StableMany.
  */
 export type SeqServiceService = typeof SeqServiceService;
 export const SeqServiceService = {
@@ -3825,6 +4625,39 @@ export const SeqServiceService = {
       Buffer.from(WatchCountersResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): WatchCountersResponse => WatchCountersResponse.decode(value),
   },
+  /**
+   * Does Reserve for many counters that this AllocSvr serves. Each item succeeds or fails independently. If one
+   * transaction needs them all and an item fails, cancel all of them.
+   */
+  reserveMany: {
+    path: "/seqsvr.v1.SeqService/ReserveMany" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ReserveManyRequest): Buffer => Buffer.from(ReserveManyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ReserveManyRequest => ReserveManyRequest.decode(value),
+    responseSerialize: (value: ReserveManyResponse): Buffer => Buffer.from(ReserveManyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ReserveManyResponse => ReserveManyResponse.decode(value),
+  },
+  /** Does Settle for many counters that this AllocSvr serves. Each item has its own verdict or error. */
+  settleMany: {
+    path: "/seqsvr.v1.SeqService/SettleMany" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: SettleManyRequest): Buffer => Buffer.from(SettleManyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): SettleManyRequest => SettleManyRequest.decode(value),
+    responseSerialize: (value: SettleManyResponse): Buffer => Buffer.from(SettleManyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): SettleManyResponse => SettleManyResponse.decode(value),
+  },
+  /** Does Stable for many counters that this AllocSvr serves. A wait ends as soon as one item has news or fails. */
+  stableMany: {
+    path: "/seqsvr.v1.SeqService/StableMany" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: StableManyRequest): Buffer => Buffer.from(StableManyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): StableManyRequest => StableManyRequest.decode(value),
+    responseSerialize: (value: StableManyResponse): Buffer => Buffer.from(StableManyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): StableManyResponse => StableManyResponse.decode(value),
+  },
 } as const;
 
 export interface SeqServiceServer extends UntypedServiceImplementation {
@@ -3863,6 +4696,15 @@ export interface SeqServiceServer extends UntypedServiceImplementation {
    * it, even if the caller has finished sending.
    */
   watch: handleBidiStreamingCall<WatchCountersRequest, WatchCountersResponse>;
+  /**
+   * Does Reserve for many counters that this AllocSvr serves. Each item succeeds or fails independently. If one
+   * transaction needs them all and an item fails, cancel all of them.
+   */
+  reserveMany: handleUnaryCall<ReserveManyRequest, ReserveManyResponse>;
+  /** Does Settle for many counters that this AllocSvr serves. Each item has its own verdict or error. */
+  settleMany: handleUnaryCall<SettleManyRequest, SettleManyResponse>;
+  /** Does Stable for many counters that this AllocSvr serves. A wait ends as soon as one item has news or fails. */
+  stableMany: handleUnaryCall<StableManyRequest, StableManyResponse>;
 }
 
 export interface SeqServiceClient extends Client {
@@ -4059,6 +4901,57 @@ export interface SeqServiceClient extends Client {
     metadata: Metadata,
     options?: Partial<CallOptions>,
   ): ClientDuplexStream<WatchCountersRequest, WatchCountersResponse>;
+  /**
+   * Does Reserve for many counters that this AllocSvr serves. Each item succeeds or fails independently. If one
+   * transaction needs them all and an item fails, cancel all of them.
+   */
+  reserveMany(
+    request: ReserveManyRequest,
+    callback: (error: ServiceError | null, response: ReserveManyResponse) => void,
+  ): ClientUnaryCall;
+  reserveMany(
+    request: ReserveManyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReserveManyResponse) => void,
+  ): ClientUnaryCall;
+  reserveMany(
+    request: ReserveManyRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReserveManyResponse) => void,
+  ): ClientUnaryCall;
+  /** Does Settle for many counters that this AllocSvr serves. Each item has its own verdict or error. */
+  settleMany(
+    request: SettleManyRequest,
+    callback: (error: ServiceError | null, response: SettleManyResponse) => void,
+  ): ClientUnaryCall;
+  settleMany(
+    request: SettleManyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: SettleManyResponse) => void,
+  ): ClientUnaryCall;
+  settleMany(
+    request: SettleManyRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: SettleManyResponse) => void,
+  ): ClientUnaryCall;
+  /** Does Stable for many counters that this AllocSvr serves. A wait ends as soon as one item has news or fails. */
+  stableMany(
+    request: StableManyRequest,
+    callback: (error: ServiceError | null, response: StableManyResponse) => void,
+  ): ClientUnaryCall;
+  stableMany(
+    request: StableManyRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: StableManyResponse) => void,
+  ): ClientUnaryCall;
+  stableMany(
+    request: StableManyRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: StableManyResponse) => void,
+  ): ClientUnaryCall;
 }
 
 export const SeqServiceClient = makeGenericClientConstructor(SeqServiceService, "seqsvr.v1.SeqService") as unknown as {
