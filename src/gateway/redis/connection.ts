@@ -1,0 +1,319 @@
+import type { Socket } from 'node:net';
+import { assert } from '../../base/assert.js';
+import type { Clock, Instant } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import type { FairQueue } from '../../base/scheduler.js';
+import type { Target } from '../../client/routing/table.js';
+import { certificateOf } from '../../rpc/auth/tls.js';
+import type { Served } from '../../rpc/server/listener.js';
+import { forward } from '../backend.js';
+import type { Drain } from '../drain.js';
+import { COMMANDS, rejectionOf } from './commands.js';
+import { exceptionOf } from './counter-commands.js';
+import type { RedisLimits } from './limits.js';
+import { CommandParser } from './parser.js';
+import { Pipeline, type PipelineHost } from './pipeline.js';
+import { errorLine, errorReply, OK, type Reply } from './reply.js';
+import { type Command, Session, type SessionHost } from './session.js';
+
+/** After this many commands, a connection lets the others have their turn. */
+const COMMANDS_PER_TURN_MAX = 512;
+/** The memory that a queued command or an unsent write takes beyond its bytes. */
+const OVERHEAD_BYTES = 128;
+
+/** Counts since the port opened. */
+export interface CommandStats {
+  commandCount: number;
+  /** The commands that got an error, by its code. An unknown or unsupported command has the code UNSUPPORTED. */
+  readonly failedCounts: Map<string, number>;
+  /** Connections that were closed for a command that was malformed or too large. */
+  brokenCount: number;
+  /** Connections that were closed because a command stayed incomplete or the replies stayed unread. */
+  lateCount: number;
+}
+
+/** What all connections of a port share. */
+export interface ConnectionHost extends SessionHost {
+  readonly clock: Clock;
+  readonly limits: RedisLimits;
+  readonly queue: FairQueue;
+  readonly drain: Drain;
+  readonly stats: CommandStats;
+  /** What counts towards `inFlightMax` and `bytesMax`. */
+  readonly usage: { inFlightCount: number; bytes: number };
+  readonly onBug: (error: unknown) => void;
+}
+
+/** The commands between MULTI and EXEC. */
+interface Batch {
+  /** The commands as they were sent. Dropped when one is rejected, because EXEC will then run none. */
+  source: string | undefined;
+  count: number;
+  sizeBytes: number;
+}
+
+/**
+ * Serves one client. It reads commands only while their calls and replies fit the limits, so TCP slows a client that
+ * is further ahead. Only its own calls and writes can stop a connection, and their end wakes it.
+ */
+export class RedisConnection implements Served, PipelineHost {
+  readonly #socket: Socket;
+  readonly #host: ConnectionHost;
+  readonly #parser = new CommandParser();
+  readonly #pipeline = new Pipeline(this);
+  readonly #session: Session;
+  readonly #onRequest: () => void;
+  /** Pipelines repeat one command, so its name is decoded only once. */
+  #last: { readonly text: string; readonly name: string; readonly command: Command | undefined } | undefined;
+  #batch: Batch | undefined;
+  /** `draining` runs the commands that have arrived, and `closing` only sends the replies that are due. */
+  #state: 'open' | 'draining' | 'closing' = 'open';
+  #isScheduled = false;
+  /** Whether the parser has returned all complete commands. */
+  #needsInput = true;
+  /** The writes that wait for the client to read. */
+  #unsentBytes = 0;
+  /** This connection's part of `usage.bytes`. */
+  #chargedBytes = 0;
+  #lateCheckCount = 0;
+
+  constructor(socket: Socket, host: ConnectionHost, { id, onRequest }: { readonly id: number; readonly onRequest: () => void }) {
+    this.#socket = socket;
+    this.#host = host;
+    this.#onRequest = onRequest;
+    this.#session = new Session(host, { id, pipeline: this.#pipeline, certificate: certificateOf(socket), address: socket.remoteAddress ?? '' });
+    socket.on('data', (chunk: Buffer) => this.#onData(chunk));
+  }
+
+  drain(): void {
+    if (this.#state === 'open') this.#state = 'draining';
+    this.#session.end();
+    this.onReady();
+  }
+
+  /** Calls in flight still run, and their replies are dropped. */
+  destroy(): void {
+    this.#state = 'closing';
+    this.#socket.destroy();
+    this.#session.end();
+    this.#charge(0);
+  }
+
+  /** Called at regular intervals. Closes the connection if its client has kept it waiting for too long. */
+  check(): void {
+    this.#session.forgetCaller();
+    const isWaiting = this.#socket.writableLength > 0 || (this.#needsInput && this.#parser.unreadBytes > 0) || this.#chargedBytes > 0;
+    this.#lateCheckCount = isWaiting ? this.#lateCheckCount + 1 : 0;
+    if (this.#lateCheckCount <= this.#host.limits.lateChecksMax) return;
+    this.#host.stats.lateCount += 1;
+    this.destroy();
+  }
+
+  takeRange(counter: Target, count: number): Promise<{ readonly last: bigint }> {
+    const { backend, callOptions } = this.#host;
+    assert(backend !== undefined, 'a command is admitted only after the node has started');
+    return forward(backend.client, { type: 'next', counter, count, floor: 0n }, callOptions);
+  }
+
+  replyTo(error: unknown): Reply {
+    if (error instanceof SeqError) return this.#failed(error.code, errorReply(error));
+    this.#host.onBug(error);
+    return this.#failed('INTERNAL', errorLine('ERR INTERNAL: the gateway failed; its log has the cause'));
+  }
+
+  onInFlight(count: number): void {
+    this.#host.usage.inFlightCount += count;
+  }
+
+  /** Waits for the end of the turn, so that one write carries all replies of that turn. */
+  onReady(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#host.queue.enqueue(this.#resume);
+  }
+
+  readonly #resume = (): void => {
+    this.#isScheduled = false;
+    this.#serve(this.#host.clock.now());
+  };
+
+  #onData(chunk: Buffer): void {
+    if (this.#state !== 'open') return;
+    // A stopped connection reads one more chunk, so that it notices if its client disconnects.
+    if (!this.#needsInput) this.#socket.pause();
+    this.#parser.push(chunk);
+    this.#needsInput = false;
+    if (this.#isScheduled) return;
+    const now = this.#host.clock.now();
+    if (this.#host.queue.tryStart(now.monoMs)) this.#serve(now);
+    else this.onReady();
+  }
+
+  /** `now` must be read AFTER the last input arrived, because the owner's lease is checked against it. */
+  #serve(now: Instant): void {
+    if (this.#socket.destroyed) return;
+    const { hasCalled } = this.#session;
+    try {
+      this.#runCommands(now);
+    } catch (error) {
+      this.#host.stats.brokenCount += 1;
+      this.#pipeline.addReply(this.replyTo(error));
+      this.#state = 'closing';
+    }
+    // A balancer moves no open connection, so only new callers show whether it has noticed a drain.
+    if (hasCalled !== this.#session.hasCalled) this.#host.drain.noteCall(now.monoMs);
+    this.#send(this.#pipeline.takeReady());
+    this.#charge(this.#heldBytes);
+    const isFinished = this.#state === 'closing' || (this.#state === 'draining' && this.#needsInput);
+    if (isFinished && this.#pipeline.depth === 0) this.#socket.destroySoon();
+    else if (this.#needsInput && this.#socket.isPaused()) this.#socket.resume();
+  }
+
+  /** Throws a SeqError if the connection cannot go on. */
+  #runCommands(now: Instant): void {
+    for (let count = 0; !this.#needsInput && this.#mayRunCommand(); count++) {
+      if (count === COMMANDS_PER_TURN_MAX) return this.onReady();
+      const form = this.#parser.next();
+      if (form === undefined) {
+        this.#needsInput = true;
+        if (this.#parser.unreadBytes > 0 && !this.#hasRoomFor(this.#heldBytes - this.#unsentBytes)) throw this.#noRoom('a command');
+        return;
+      }
+      if (count === 0) this.#noteProgress();
+      this.#host.stats.commandCount += 1;
+      if (form === 'command') this.#runCommand(now);
+      else this.#pipeline.addReply(this.#healthReply());
+    }
+  }
+
+  #mayRunCommand(): boolean {
+    const { limits, usage } = this.#host;
+    const { depth, heldBytes, isBlocked } = this.#pipeline;
+    if (this.#state === 'closing') return false;
+    if (depth === 0 && this.#unsentBytes === 0) return true;
+    if (depth > 0 && (isBlocked || depth >= limits.pipelineDepthMax || usage.inFlightCount >= limits.inFlightMax)) return false;
+    return this.#hasRoomFor(this.#unsentBytes + heldBytes);
+  }
+
+  #noteProgress(): void {
+    this.#lateCheckCount = 0;
+    if (this.#last === undefined) this.#onRequest();
+  }
+
+  #runCommand(now: Instant): void {
+    const words = this.#parser;
+    if (this.#last === undefined || !words.is(0, this.#last.text)) {
+      const name = words.keyword(0);
+      this.#last = { text: name === '' ? '' : words.text(0), name, command: COMMANDS.get(name) };
+    }
+    const { name, command = exceptionOf(name, words) } = this.#last;
+    const control = command === undefined ? this.#control(name) : undefined;
+    if (control !== undefined) return this.#pipeline.addReply(control);
+    const rejection = rejectionOf(command, words);
+    if (rejection !== undefined) return this.#reject(this.#failed('UNSUPPORTED', rejection));
+    if (this.#batch !== undefined) return this.#enqueue(this.#batch);
+    try {
+      const outcome = command?.run(words, this.#session, now) ?? '';
+      if (typeof outcome === 'string') this.#pipeline.addReply(outcome);
+      else this.#pipeline.addCall(outcome);
+    } catch (error) {
+      this.#pipeline.addReply(this.replyTo(error));
+    }
+  }
+
+  /** Runs a command that acts on the connection itself, even inside MULTI. Returns `undefined` for any other. */
+  #control(name: string): Reply | undefined {
+    const batch = this.#batch;
+    switch (name) {
+      case 'MULTI':
+        this.#batch ??= { source: '', count: 0, sizeBytes: 0 };
+        return batch === undefined ? OK : errorLine('ERR MULTI calls can not be nested');
+      case 'EXEC':
+        this.#batch = undefined;
+        if (batch === undefined) return errorLine('ERR EXEC without MULTI');
+        if (batch.source === undefined) return errorLine('EXECABORT Transaction discarded because of previous errors.');
+        // The commands now run like a pipeline, and their replies become the items of this array.
+        this.#parser.insert(Buffer.from(batch.source, 'latin1'));
+        return `*${batch.count}\r\n`;
+      case 'DISCARD':
+        this.#batch = undefined;
+        return batch === undefined ? errorLine('ERR DISCARD without MULTI') : OK;
+      case 'RESET':
+        this.#batch = undefined;
+        this.#session.reset();
+        return '+RESET\r\n';
+      case 'QUIT':
+        this.#state = 'closing';
+        return OK;
+      default:
+        return undefined;
+    }
+  }
+
+  #enqueue(batch: Batch): void {
+    if (batch.source !== undefined) {
+      const { source } = this.#parser;
+      if (!this.#hasRoomFor(batch.sizeBytes + source.length)) return this.#reject(this.replyTo(this.#noRoom('a MULTI')));
+      batch.source += source;
+      batch.count += 1;
+      batch.sizeBytes += source.length + OVERHEAD_BYTES / 2;
+    }
+    this.#pipeline.addReply('+QUEUED\r\n');
+  }
+
+  /** A rejected command discards its batch, so that a rate limiter's INCR does not run without its EXPIRE. */
+  #reject(reply: Reply): void {
+    if (this.#batch !== undefined) this.#batch = { source: undefined, count: 0, sizeBytes: 0 };
+    this.#pipeline.addReply(reply);
+  }
+
+  /** Balancers send PING inline and client libraries do not, so only balancers are told to leave. */
+  #healthReply(): Reply {
+    const { backend, drain } = this.#host;
+    if (backend !== undefined && !drain.isDraining) return '+PONG\r\n';
+    return errorLine(`LOADING UNAVAILABLE: this node is ${backend === undefined ? 'starting' : 'draining'}`);
+  }
+
+  #failed(code: string, reply: Reply): Reply {
+    const { failedCounts } = this.#host.stats;
+    failedCounts.set(code, (failedCounts.get(code) ?? 0) + 1);
+    return reply;
+  }
+
+  #send(replies: Reply): void {
+    if (replies === '' || !this.#socket.writable) return;
+    // A string that has to wait would keep all the small strings that it was joined from.
+    if (this.#socket.write(this.#unsentBytes === 0 ? replies : Buffer.from(replies, 'latin1'), 'latin1')) return;
+    if (this.#unsentBytes === 0) this.#socket.once('drain', () => this.#onDrain());
+    this.#unsentBytes += replies.length + OVERHEAD_BYTES;
+  }
+
+  #onDrain(): void {
+    this.#unsentBytes = 0;
+    this.#lateCheckCount = 0;
+    this.onReady();
+  }
+
+  get #heldBytes(): number {
+    return this.#parser.unreadBytes + (this.#batch?.sizeBytes ?? 0) + this.#pipeline.heldBytes + this.#unsentBytes;
+  }
+
+  /** Whether this connection may hold `sizeBytes` in all. */
+  #hasRoomFor(sizeBytes: number): boolean {
+    const { limits, usage } = this.#host;
+    if (sizeBytes <= limits.freeBytesPerConnection) return true;
+    return !this.#session.isAnonymous && sizeBytes <= limits.bytesPerConnectionMax && usage.bytes - this.#chargedBytes + sizeBytes <= limits.bytesMax;
+  }
+
+  #charge(sizeBytes: number): void {
+    const chargedBytes = Math.max(0, sizeBytes - this.#host.limits.freeBytesPerConnection);
+    this.#host.usage.bytes += chargedBytes - this.#chargedBytes;
+    this.#chargedBytes = chargedBytes;
+  }
+
+  #noRoom(what: string): SeqError {
+    const { freeBytesPerConnection, bytesPerConnectionMax } = this.#host.limits;
+    if (this.#session.isAnonymous) return new SeqError('UNAUTHENTICATED', `${what} above ${freeBytesPerConnection} bytes needs AUTH first`);
+    return new SeqError('RESOURCE_EXHAUSTED', `${what} may take ${bytesPerConnectionMax} bytes, and less while the gateway is busy: split it`);
+  }
+}

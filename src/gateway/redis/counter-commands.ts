@@ -1,0 +1,109 @@
+import type { Instant } from '../../base/clock.js';
+import { show } from '../../base/errors.js';
+import type { Target } from '../../client/routing/table.js';
+import { checked, costOf, type OperationOf, type OperationType, RANGE_COUNT_MAX } from '../../model/operation.js';
+import { type Answer, serve } from '../backend.js';
+import { checkKeyAt, invalid, keyAt, parseWhole, targetAt } from './arguments.js';
+import type { Words } from './parser.js';
+import type { Call } from './pipeline.js';
+import { array, bulk, integer, type Reply } from './reply.js';
+import type { Command, Session } from './session.js';
+
+const COUNT_RANGE = { min: 1n, max: BigInt(RANGE_COUNT_MAX) };
+
+/** The commands on one counter. SEQ.* replies hold numbers as strings, which no client rounds. */
+export const COUNTER_COMMANDS: Readonly<Record<string, Command>> = {
+  INCR: { usage: 'key', arity: [1, 1], run: (words, session, now) => increment(words, session, { count: 1, now }) },
+  INCRBY: { usage: 'key count', arity: [2, 2], run: (words, session, now) => increment(words, session, { count: countAt(words, 2), now }) },
+  SETNX: { usage: 'key number', arity: [2, 2], run: (words, session) => seed(words, session, integer(0)) },
+  'SEQ.NEXT': { usage: 'KEY|UID name [COUNT count] [FLOOR number] [STRICT]', arity: [2, 7], run: next },
+  'SEQ.CURRENT': {
+    usage: 'KEY|UID name [FLOOR number] [STRICT]',
+    arity: [2, 5],
+    run: (words, session) => {
+      const { floor, strict } = optionsOf(words, ['FLOOR', 'STRICT']);
+      const encode = ({ seq, exact }: Answer<'current'>): Reply => array([bulk(seq), bulk(exact ? 'exact' : 'upperBound')]);
+      return callOf({ type: 'current', counter: targetAt(words, 1), floor }, session, { encode, strict });
+    },
+  },
+  'SEQ.ADVANCE': {
+    usage: 'KEY|UID name number',
+    arity: [3, 3],
+    run: (words, session) => {
+      const to = parseWhole(words.text(3), 'the target of an advance', { min: 1n });
+      return callOf({ type: 'advance', counter: targetAt(words, 1), to }, session, { encode: ({ seq }) => bulk(seq) });
+    },
+  },
+};
+
+/** The forms of refused commands that can work after all. `undefined` leaves the refusal. */
+export function exceptionOf(name: string, words: Words): Command | undefined {
+  if (name === 'SET' && words.count === 4 && words.keyword(3) === 'NX') return SET_IF_ABSENT;
+  return name === 'GET' && words.text(1) === '__Booksleeve_TieBreak' ? GET_TIE_BREAKER : undefined;
+}
+
+const SET_IF_ABSENT: Command = { usage: 'key number NX', arity: [3, 3], run: (words, session) => seed(words, session, session.nil) };
+/** StackExchange.Redis reads this key when it connects. */
+const GET_TIE_BREAKER: Command = { usage: 'key', arity: [1, 1], run: (_words, session) => session.nil };
+
+/** On the key's owner, this creates no string for the key, no bigint and no promise. */
+function increment(words: Words, session: Session, { count, now }: { readonly count: number; readonly now: Instant }): Reply | Call {
+  checkKeyAt(words, 1);
+  const { local } = session.admit('next', costOf({ type: 'next', count }));
+  const { pipeline, encodeInteger } = session;
+  const key = pipeline.depth === 0 ? undefined : keyAt(words, 1);
+  const isBusy = key !== undefined && pipeline.isBusy(key);
+  const last = isBusy ? undefined : local?.tryServe({ type: 'next', counter: key ?? keyAt(words, 1), count, floor: 0n }, now)?.last;
+  return last === undefined ? { target: key ?? keyAt(words, 1), count, encode: encodeInteger } : encodeInteger(last);
+}
+
+function next(words: Words, session: Session, now: Instant): Reply | Call {
+  const { count, floor, strict } = optionsOf(words, ['COUNT', 'FLOOR', 'STRICT']);
+  const target = targetAt(words, 1);
+  const operation = { type: 'next', counter: target, count, floor } as const;
+  if (strict || floor > 0n) return callOf(operation, session, { encode: ({ last }) => bulk(last), strict });
+  const { local } = session.admit('next', costOf(operation));
+  const range = session.pipeline.isBusy(target) ? undefined : local?.tryServe(operation, now);
+  return range === undefined ? { target, count, encode: bulk } : bulk(range.last);
+}
+
+/**
+ * Callers seed a counter with "set if absent". Ignoring the seed would repeat their old numbers, and the answer "set"
+ * would grant a lock to every caller. So the counter advances, and the answer is "not set".
+ */
+function seed(words: Words, session: Session, notSet: Reply): Reply | Call {
+  const counter = keyAt(words, 1);
+  const to = parseWhole(words.text(2), 'a key holds no other value than its sequence, so a seed');
+  if (to > 0n) return callOf({ type: 'advance', counter, to }, session, { encode: () => notSet });
+  session.admit('advance', costOf({ type: 'advance' }));
+  return notSet;
+}
+
+function callOf<Type extends OperationType>(
+  operation: OperationOf<Type, Target>,
+  session: Session,
+  { encode, strict = false }: { readonly encode: (answer: Answer<Type>) => Reply; readonly strict?: boolean },
+): Call {
+  const backend = session.admit(operation.type, costOf(checked(operation)));
+  // `strict: false` would override a gateway that is configured to be strict.
+  const options = strict ? { ...session.host.callOptions, strict } : session.host.callOptions;
+  return { targets: [operation.counter], run: async () => encode(await serve(backend, operation, options)) };
+}
+
+/** Reads the options after the name of a counter. */
+function optionsOf(words: Words, allowed: readonly string[]): { count: number; floor: bigint; strict: boolean } {
+  const options = { count: 1, floor: 0n, strict: false };
+  for (let at = 3; at < words.count; at++) {
+    const option = words.keyword(at);
+    if (!allowed.includes(option)) throw invalid(`an option must be one of ${allowed.join(', ')}, got ${show(words.text(at))}`);
+    if (option === 'COUNT') options.count = countAt(words, ++at);
+    else if (option === 'FLOOR') options.floor = parseWhole(words.text(++at), 'a floor');
+    else options.strict = true;
+  }
+  return options;
+}
+
+function countAt(words: Words, index: number): number {
+  // Several clients send every INCR as INCRBY 1.
+  return words.is(index, '1') ? 1 : Number(parseWhole(words.text(index), 'a sequence only moves forward, so a count', COUNT_RANGE));
+}

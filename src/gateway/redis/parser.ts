@@ -1,0 +1,192 @@
+import { SeqError } from '../../base/errors.js';
+
+/** The size of one command. The largest valid one settles 1,000 keys of 512 bytes. */
+export const COMMAND_BYTES_MAX = 1024 * 1024;
+/** The words of one command. The longest valid one has three for each of 1,000 counters. */
+export const WORDS_MAX = 4_096;
+
+const [CR, LF, DOLLAR, STAR, ZERO] = [0x0d, 0x0a, 0x24, 0x2a, 0x30];
+const LENGTH_DIGITS_MAX = 10;
+const KEYWORD_BYTES_MAX = 32;
+const INCOMPLETE = -1;
+const NO_BYTES = Buffer.alloc(0);
+/** The inline commands: the PING of health checks, and the empty line that ends `redis-cli --pipe`. */
+const INLINE_LINES = ['PING\r\n', 'PING\n', '\r\n', '\n'];
+
+/** A complete command: its name and its arguments. It is valid only until the parser is used again. */
+export interface Words {
+  readonly count: number;
+  readonly bytes: Buffer;
+  /** Where a word begins and ends in `bytes`. */
+  from(index: number): number;
+  to(index: number): number;
+  /** A word with one character for each byte, or '' if the command is shorter. */
+  text(index: number): string;
+  /** A word in upper case. It is '' if the word is too long for a name or an option. */
+  keyword(index: number): string;
+  /** Whether a word equals `text`. It allocates nothing. */
+  is(index: number, text: string): boolean;
+}
+
+/**
+ * Splits a client's bytes into commands, which are arrays of bulk strings in both RESP2 and RESP3. It copies only the
+ * commands that span chunks, and its work is linear in the input, however that is cut.
+ */
+export class CommandParser implements Words {
+  bytes: Buffer = NO_BYTES;
+  count = 0;
+  /** The current command begins at `#start` and is parsed up to `#at`. The input ends at `#end`. */
+  #start = 0;
+  #at = 0;
+  #end = 0;
+  /** The words that the current command announced, or 0 between commands. */
+  #wantedCount = 0;
+  /** The beginning and end of each word, relative to `#start`. */
+  #bounds: number[] = [];
+
+  /** The bytes that belong to no returned command yet. */
+  get unreadBytes(): number {
+    return this.#end - (this.#wantedCount === 0 ? this.#at : this.#start);
+  }
+
+  /** The current command as it was sent, with one character for each byte. */
+  get source(): string {
+    return this.bytes.toString('latin1', this.#start, this.#at);
+  }
+
+  from(index: number): number {
+    return this.#start + (this.#bounds[2 * index] ?? 0);
+  }
+
+  to(index: number): number {
+    return this.#start + (this.#bounds[2 * index + 1] ?? 0);
+  }
+
+  text(index: number): string {
+    return index < this.count ? this.bytes.toString('latin1', this.from(index), this.to(index)) : '';
+  }
+
+  keyword(index: number): string {
+    return this.to(index) - this.from(index) > KEYWORD_BYTES_MAX ? '' : this.text(index).toUpperCase();
+  }
+
+  is(index: number, text: string): boolean {
+    const from = this.from(index);
+    if (index >= this.count || this.to(index) - from !== text.length) return false;
+    for (let at = 0; at < text.length; at++) if (this.bytes[from + at] !== text.charCodeAt(at)) return false;
+    return true;
+  }
+
+  /** Appends input. */
+  push(chunk: Buffer): void {
+    if (this.#wantedCount === 0) this.#start = this.#at;
+    const keptBytes = this.#end - this.#start;
+    if (keptBytes === 0) return this.#use(chunk, chunk.length);
+    if (this.#end + chunk.length > this.bytes.length) {
+      const grown = Buffer.allocUnsafe(2 * keptBytes + chunk.length);
+      this.#use(grown, this.bytes.copy(grown, 0, this.#start, this.#end));
+    }
+    this.#end += chunk.copy(this.bytes, this.#end);
+  }
+
+  /** Inserts whole commands after the current one. */
+  insert(commands: Buffer): void {
+    // Reusing the parsed bytes keeps a chunk with many insertions from being copied for each.
+    if (commands.length <= this.#at) return void commands.copy(this.bytes, (this.#at -= commands.length));
+    const bytes = Buffer.concat([commands, this.bytes.subarray(this.#at, this.#end)]);
+    this.#start = this.#at;
+    this.#use(bytes, bytes.length);
+  }
+
+  /**
+   * Moves to the next command and returns its form, or `undefined` if more input is needed. Throws PROTOCOL as soon as
+   * the input cannot become a command within the limits; the parser is then unusable.
+   */
+  next(): 'command' | 'inlinePing' | undefined {
+    while (this.#wantedCount === 0) {
+      this.#start = this.#at;
+      this.count = 0;
+      if (this.#at === this.#end) return this.#release();
+      if (this.bytes[this.#at] === STAR) {
+        const wantedCount = this.#readLength();
+        if (wantedCount === INCOMPLETE) return undefined;
+        if (wantedCount > WORDS_MAX) throw malformed(`a command has at most ${WORDS_MAX} words, got ${wantedCount}`);
+        this.#wantedCount = wantedCount;
+      } else {
+        const line = this.#readInline();
+        if (line === undefined) return undefined;
+        if (line.startsWith('PING')) return 'inlinePing';
+      }
+    }
+    while (this.count < this.#wantedCount) if (!this.#readWord()) return undefined;
+    this.#wantedCount = 0;
+    return 'command';
+  }
+
+  #readWord(): boolean {
+    const headerAt = this.#at;
+    if (headerAt === this.#end) return false;
+    if (this.bytes[headerAt] !== DOLLAR) throw malformed("each word of a command must be a bulk string, which begins with '$'");
+    const length = this.#readLength();
+    if (length === INCOMPLETE) return false;
+    const to = this.#at + length;
+    if (to - this.#start > COMMAND_BYTES_MAX) throw malformed(`a command has at most ${COMMAND_BYTES_MAX} bytes, got ${to - this.#start} or more`);
+    if (to + 2 > this.#end) {
+      this.#at = headerAt;
+      return false;
+    }
+    if (this.bytes[to] !== CR || this.bytes[to + 1] !== LF) throw malformed('a bulk string must end with CR LF after its announced length');
+    this.#bounds[2 * this.count] = this.#at - this.#start;
+    this.#bounds[2 * this.count + 1] = to - this.#start;
+    this.count += 1;
+    this.#at = to + 2;
+    return true;
+  }
+
+  /** Reads a header such as `$12\r\n`. Consumes nothing if it is incomplete. */
+  #readLength(): number {
+    const { bytes } = this;
+    const first = this.#at + 1;
+    let length = 0;
+    for (let at = first; at < this.#end; at++) {
+      const digit = (bytes[at] ?? 0) - ZERO;
+      if (digit >= 0 && digit <= 9 && at - first < LENGTH_DIGITS_MAX) {
+        length = length * 10 + digit;
+        continue;
+      }
+      if (at > first && bytes[at] === CR && at + 1 === this.#end) break;
+      if (at === first || bytes[at] !== CR || bytes[at + 1] !== LF) throw malformed(`a length must be 1 to ${LENGTH_DIGITS_MAX} digits and CR LF`);
+      this.#at = at + 2;
+      return length;
+    }
+    return INCOMPLETE;
+  }
+
+  /** Any other line ends the connection. A web page can send an HTTP request here, and its body must never run. */
+  #readInline(): string | undefined {
+    const text = this.bytes.toString('latin1', this.#at, Math.min(this.#end, this.#at + 'PING\r\n'.length)).toUpperCase();
+    const line = INLINE_LINES.find((known) => text.startsWith(known));
+    if (line !== undefined) this.#at += line.length;
+    else if (!INLINE_LINES.some((known) => known.startsWith(text)))
+      throw malformed("this port speaks Redis' protocol, without inline commands other than PING; for HTTP, use the node's httpListen address");
+    return line;
+  }
+
+  /** Continues in another buffer, which begins with the current command. */
+  #use(bytes: Buffer, end: number): void {
+    this.bytes = bytes;
+    this.#at -= this.#start;
+    this.#start = 0;
+    this.#end = end;
+  }
+
+  /** An idle connection keeps neither its last chunk nor the bounds of a long command. */
+  #release(): undefined {
+    this.#use(NO_BYTES, 0);
+    if (this.#bounds.length > 16) this.#bounds = [];
+  }
+}
+
+function malformed(rule: string): SeqError {
+  return new SeqError('PROTOCOL', rule, { definite: true });
+}

@@ -1,0 +1,182 @@
+import type { Target } from '../../client/routing/table.js';
+import type { Reply } from './reply.js';
+
+/** Waiting increments of one counter are merged into a range of at most this size, which no AllocSvr limits. */
+export const MERGED_COUNT_MAX = 1_000;
+
+/** A command that cannot be answered at once. */
+export type Call = Increment | GeneralCall;
+
+/** Takes `count` numbers of a counter. */
+export interface Increment {
+  readonly target: Target;
+  readonly count: number;
+  /** Encodes the last of the numbers. */
+  readonly encode: (last: bigint) => Reply;
+}
+
+export interface GeneralCall {
+  readonly targets: readonly Target[];
+  /** A blocking read. The connection takes no further command until it is answered. */
+  readonly isBlocking?: boolean;
+  readonly run: () => Promise<Reply>;
+}
+
+/** What a pipeline needs from its connection. */
+export interface PipelineHost {
+  /** Takes `count` numbers and resolves to the last. */
+  takeRange(target: Target, count: number): Promise<{ readonly last: bigint }>;
+  /** Encodes and counts the error of one command. */
+  replyTo(error: unknown): Reply;
+  /** Called when operations begin or, with a negative count, end. */
+  onInFlight(count: number): void;
+  /** Called when further replies can be sent. */
+  onReady(): void;
+}
+
+/** The place of a call among the replies. */
+interface Slot {
+  readonly call: Call;
+  reply: Reply | undefined;
+  /** The immediate replies between this call and the next. */
+  following: Reply;
+  next: Slot | undefined;
+}
+
+/** One request to the cluster: a general call, or a run of increments. */
+interface Task {
+  readonly slots: [Slot, ...Slot[]];
+  /** The numbers that the increments take together. */
+  count: number;
+  /** How many earlier tasks must still end before this one starts. */
+  waitCount: number;
+  dependents: Task[] | undefined;
+}
+
+/**
+ * Keeps the commands of one connection in order. Replies leave in the order of the commands. A counter has ONE request
+ * in flight, because the client retries each request separately: through a takeover, a later one could overtake it.
+ */
+export class Pipeline {
+  /** The calls whose replies cannot be sent yet. */
+  depth = 0;
+  /** The size of the replies that wait behind an unanswered call. */
+  heldBytes = 0;
+  readonly #host: PipelineHost;
+  /** The newest unfinished task of each counter. Created on demand, because most connections are idle. */
+  #lastTasks: Map<Target, Task> | undefined;
+  #first: Slot | undefined;
+  #last: Slot | undefined;
+  #ready: Reply = '';
+
+  constructor(host: PipelineHost) {
+    this.#host = host;
+  }
+
+  get isBlocked(): boolean {
+    const call = this.#last?.call;
+    return call !== undefined && isBlocking(call);
+  }
+
+  /** Whether an earlier command on the counter is unfinished, so that a new one must not be served at once. */
+  isBusy(target: Target): boolean {
+    return this.#lastTasks?.has(target) === true;
+  }
+
+  /** Adds the reply of a command that was answered at once. */
+  addReply(reply: Reply): void {
+    if (this.#last === undefined) {
+      this.#ready += reply;
+    } else {
+      this.#last.following += reply;
+      this.heldBytes += reply.length;
+    }
+  }
+
+  /** Starts a call as soon as all earlier calls on its counters have ended. */
+  addCall(call: Call): void {
+    const slot: Slot = { call, reply: undefined, following: '', next: undefined };
+    if (this.#last === undefined) this.#first = slot;
+    else this.#last.next = slot;
+    this.#last = slot;
+    this.depth += 1;
+    this.#host.onInFlight(weightOf(call));
+    if ('target' in call && this.#tryMerge(slot, call)) return;
+    const task: Task = { slots: [slot], count: 'target' in call ? call.count : 0, waitCount: 0, dependents: undefined };
+    if ('target' in call) this.#enqueue(task, call.target);
+    else for (const target of call.targets) this.#enqueue(task, target);
+    if (task.waitCount === 0) this.#start(task);
+  }
+
+  /** Removes and returns the replies that can be sent. */
+  takeReady(): Reply {
+    const ready = this.#ready;
+    this.#ready = '';
+    return ready;
+  }
+
+  /** Only a task that has not started may grow: its range must be taken AFTER each of its commands arrived. */
+  #tryMerge(slot: Slot, { target, count }: Increment): boolean {
+    const task = this.#lastTasks?.get(target);
+    if (task === undefined || task.waitCount === 0 || task.count === 0 || task.count + count > MERGED_COUNT_MAX) return false;
+    task.slots.push(slot);
+    task.count += count;
+    return true;
+  }
+
+  #enqueue(task: Task, target: Target): void {
+    this.#lastTasks ??= new Map();
+    const earlier = this.#lastTasks.get(target);
+    this.#lastTasks.set(target, task);
+    if (earlier === undefined || earlier === task) return;
+    (earlier.dependents ??= []).push(task);
+    task.waitCount += 1;
+  }
+
+  #start(task: Task): void {
+    const { call } = task.slots[0];
+    const fail = (error: unknown): void => this.#end(task, () => this.#host.replyTo(error));
+    if (!('target' in call)) return void call.run().then((reply) => this.#end(task, () => reply), fail);
+    this.#host.takeRange(call.target, task.count).then(({ last }) => {
+      let leftCount = task.count;
+      this.#end(task, (member) => ('target' in member ? member.encode(last - BigInt((leftCount -= member.count))) : ''));
+    }, fail);
+  }
+
+  #end(task: Task, replyOf: (call: Call) => Reply): void {
+    for (const slot of task.slots) {
+      slot.reply = replyOf(slot.call);
+      this.heldBytes += slot.reply.length;
+      this.#host.onInFlight(-weightOf(slot.call));
+    }
+    const { call } = task.slots[0];
+    if ('target' in call) this.#dequeue(task, call.target);
+    else for (const target of call.targets) this.#dequeue(task, target);
+    for (const dependent of task.dependents ?? []) if (--dependent.waitCount === 0) this.#start(dependent);
+    if (this.#first?.reply !== undefined) this.#collectReady();
+  }
+
+  #dequeue(task: Task, target: Target): void {
+    if (this.#lastTasks?.get(target) === task) this.#lastTasks.delete(target);
+  }
+
+  #collectReady(): void {
+    for (; this.#first?.reply !== undefined; this.#first = this.#first.next) {
+      const { reply, following } = this.#first;
+      this.#ready += reply + following;
+      this.heldBytes -= reply.length + following.length;
+      this.depth -= 1;
+    }
+    if (this.#first === undefined) this.#last = undefined;
+    this.#host.onReady();
+  }
+}
+
+function isBlocking(call: Call): boolean {
+  return 'targets' in call && call.isBlocking === true;
+}
+
+/** A blocking read is idle for most of its time, and must not take the room of other connections' pipelines. */
+function weightOf(call: Call): number {
+  return 'target' in call ? 1 : isBlocking(call) ? 0 : call.targets.length;
+}

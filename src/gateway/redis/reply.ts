@@ -1,0 +1,48 @@
+import type { ErrorCode, SeqError } from '../../base/errors.js';
+
+/** An encoded reply, with one character for each byte. The forms below mean the same in RESP2 and RESP3. */
+export type Reply = string;
+
+export const OK: Reply = '+OK\r\n';
+
+/** Clients choose an exception by the first word of an error, and some retry LOADING and TRYAGAIN by themselves. */
+const PREFIXES: { readonly [Code in ErrorCode]?: string } = {
+  UNAVAILABLE: 'LOADING',
+  TIMEOUT: 'LOADING',
+  CLOSED: 'LOADING',
+  RESOURCE_EXHAUSTED: 'TRYAGAIN',
+  UNAUTHENTICATED: 'NOAUTH',
+  PERMISSION_DENIED: 'NOPERM',
+};
+
+export function integer(value: number | bigint): Reply {
+  return `:${value}\r\n`;
+}
+
+/** Encodes text as UTF-8, or a number in decimal. */
+export function bulk(value: string | bigint): Reply {
+  return bulkBytes(typeof value === 'string' ? bytesOf(value) : String(value));
+}
+
+/** `bytes` has one character for each byte. */
+export function bulkBytes(bytes: string): Reply {
+  return `$${bytes.length}\r\n${bytes}\r\n`;
+}
+
+export function array(items: readonly Reply[]): Reply {
+  return `*${items.length}\r\n${items.join('')}`;
+}
+
+/** Encodes an error as `-PREFIX CODE: message`. */
+export function errorReply({ code, message }: SeqError): Reply {
+  return errorLine(`${PREFIXES[code] ?? 'ERR'} ${code}: ${message}`);
+}
+
+/** A line break would end the error early, and the client would take the rest for the next reply. */
+export function errorLine(text: string): Reply {
+  return `-${bytesOf(text.replaceAll(/[\r\n]/g, ' '))}\r\n`;
+}
+
+function bytesOf(text: string): string {
+  return Buffer.from(text).toString('latin1');
+}

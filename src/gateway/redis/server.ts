@@ -1,0 +1,105 @@
+import type { Socket } from 'node:net';
+import { every, nextTurn } from '../../base/clock.js';
+import type { Random } from '../../base/random.js';
+import { FairQueue } from '../../base/scheduler.js';
+import type { UnderWay } from '../../base/under-way.js';
+import { Listener, type ListenerStats, type PortOptions } from '../../rpc/server/listener.js';
+import type { ServerSecurity } from '../../rpc/server/server.js';
+import type { Backend, Gateway } from '../backend.js';
+import { Drain } from '../drain.js';
+import { type CommandStats, type ConnectionHost, RedisConnection } from './connection.js';
+import { REDIS_LIMITS, type RedisLimits } from './limits.js';
+
+export interface RedisGatewayOptions extends PortOptions {
+  /** TLS and access control, as on the other ports. `undefined` means plaintext and unrestricted access. */
+  readonly security?: ServerSecurity | undefined;
+  readonly random: Random;
+  /** Called when a command fails with an unexpected error. */
+  readonly onBug: (error: unknown) => void;
+  /** For tests. Default: REDIS_LIMITS. */
+  readonly limits?: Partial<RedisLimits>;
+}
+
+/** Serves every counter in Redis' protocol, RESP2 and RESP3. docs/redis.md describes the commands. */
+export class RedisGateway implements Gateway {
+  readonly #host: ConnectionHost & { backend: Backend | undefined };
+  readonly #listener: Listener;
+  readonly #connections = new Set<RedisConnection>();
+  #lastId = 0;
+  #stopChecks: (() => void) | undefined;
+
+  private constructor(options: RedisGatewayOptions) {
+    const { clock, random, security, onBug } = options;
+    const limits = { ...REDIS_LIMITS, ...options.limits };
+    this.#host = {
+      backend: undefined,
+      authenticator: security?.authenticator,
+      callOptions: { timeoutMs: limits.holdMs },
+      clock,
+      random,
+      limits,
+      onBug,
+      queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),
+      drain: new Drain(clock, limits),
+      stats: { commandCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
+      usage: { inFlightCount: 0, bytes: 0 },
+    };
+    // A caller without a certificate may connect, so that it can send AUTH.
+    this.#listener = new Listener(
+      { ...options, limits, security: security && { ...security, isCertificateRequired: false } },
+      { alpn: [], accept: (socket, onRequest) => this.#accept(socket, onRequest) },
+    );
+  }
+
+  /** Starts listening, and rejects calls with LOADING until serve() is called. Throws like Listener.listen(). */
+  static async start(options: RedisGatewayOptions): Promise<RedisGateway> {
+    const gateway = new RedisGateway(options);
+    await gateway.#listener.listen();
+    gateway.#stopChecks = every(options.clock, gateway.#host.limits.lateCheckEveryMs, () => {
+      for (const connection of gateway.#connections) connection.check();
+    });
+    return gateway;
+  }
+
+  get address(): string {
+    return this.#listener.address;
+  }
+
+  get stats(): Readonly<ListenerStats & CommandStats> {
+    return { ...this.#listener.stats, ...this.#host.stats };
+  }
+
+  get underWay(): UnderWay {
+    const { usage, queue } = this.#host;
+    return { operations: usage.inFlightCount, heldBytes: usage.bytes, queuedConnections: queue.waitingCount };
+  }
+
+  serve(backend: Backend): void {
+    this.#host.backend = backend;
+  }
+
+  drain(): void {
+    this.#host.drain.begin();
+  }
+
+  untilQuiet(): Promise<void> {
+    return this.#host.drain.untilQuiet();
+  }
+
+  /** Answers the commands that have arrived, within `drainMs`. Blocking reads return at once. */
+  async stop(): Promise<void> {
+    this.drain();
+    await this.#listener.close();
+    this.#stopChecks?.();
+  }
+
+  #accept(socket: Socket, onRequest: () => void): RedisConnection {
+    const connection = new RedisConnection(socket, this.#host, { id: ++this.#lastId, onRequest });
+    this.#connections.add(connection);
+    socket.on('close', () => {
+      this.#connections.delete(connection);
+      connection.destroy();
+    });
+    return connection;
+  }
+}
