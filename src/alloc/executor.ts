@@ -78,7 +78,7 @@ export class Executor {
         return settled;
       }
       case 'stable':
-        return this.#stability.stabilityOf(allocator, slot, now);
+        return { ...this.#stability.stabilityOf(allocator, slot, now), token: tokenOf(epoch, this.#stability.signalOf(operation.counter)) };
       default:
         return unreachable(operation);
     }
@@ -103,6 +103,11 @@ export class Executor {
     const message = `the caller has seen ${floor}, but section ${allocator.section} stands at ${current} for this ${noun}`;
     throw new SeqError('UNAVAILABLE', message, { definite: true, retryAfterMs: FLOOR_RETRY_AFTER_MS });
   }
+}
+
+/** Returns a value in [1, 2^63-1] that changes with the owner and with each settle. */
+function tokenOf(epoch: number, signal: number): bigint {
+  return BigInt((epoch % 2 ** 20) * 2 ** 32 + (signal % 2 ** 32) + 1);
 }
 
 /** A reservation's name includes its key, because keys that share a slot must not settle each other's reservations. */

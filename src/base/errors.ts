@@ -10,7 +10,11 @@ export const ERRORS = {
     retryable: false,
     doc: 'The request is invalid and cannot succeed. The message states the value and the rule.',
   },
-  OUT_OF_RANGE: { definite: true, retryable: false, doc: 'The counter of this uid has reached its maximum (2^63-1). It never wraps.' },
+  OUT_OF_RANGE: {
+    definite: true,
+    retryable: false,
+    doc: "The counter has reached its maximum (2^63-1) and never wraps, or a reader's cursor is above the counter.",
+  },
   NOT_OWNER: { definite: true, retryable: true, doc: 'Another AllocSvr serves this section. Internal: the client follows it and never shows it.' },
   NOT_LEADER: { definite: true, retryable: true, doc: 'This StoreSvr is not the Raft leader. Internal: StoreClient follows it and never shows it.' },
   UNAVAILABLE: { definite: false, retryable: true, doc: 'No node could serve the call: no owner, no lease, no leader, or no connection.' },

@@ -13,11 +13,14 @@ import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events
 import { ClientStats, type SeqClientMetrics } from './metrics.js';
 import {
   type CallOptions,
+  checkStabilityQueries,
   type ClientConfig,
   type ClientTls,
+  parseCallOptions,
   parseClientOptions,
   parseKeys,
   parseLooseUid,
+  parseStableOptions,
   parseUids,
   type SeqLike,
   replaceTls,
@@ -25,11 +28,11 @@ import {
   type UidCallOptions,
 } from './options.js';
 import { OrderChecker } from './order-checker.js';
-import { Reader, type Watch as WatchOf, type WatchOptions as WatchOptionsOf } from './reader.js';
+import { type EarlyRange, Reader, type StableRange, type Watch as WatchOf, type WatchOptions as WatchOptionsOf } from './reader.js';
 import { ensureTable, retry } from './retry.js';
 import { SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
-import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange, stabilityOp } from './transport/operations.js';
+import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange, type Stability, stabilityOp } from './transport/operations.js';
 import { Subscriptions } from './transport/watch.js';
 
 export type { Clock } from '../base/clock.js';
@@ -37,7 +40,7 @@ export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.j
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
 export type { Counter, Reservation, SettleOutcome, StoreRecord } from './counter.js';
-export type { StableRange } from './reader.js';
+export type { EarlyRange, StableRange } from './reader.js';
 export type { CurrentSeq, SeqRange, Stability } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
@@ -51,13 +54,23 @@ export type {
   SeqClientOptions,
   SeqLike,
   SettleOptions,
+  StabilityOptions,
   StableOptions,
   UidCallOptions,
 } from './options.js';
 
 /** Follows many counters at once; see SeqClient.watch(). */
-export type Watch = WatchOf<Counter>;
+export type Watch<Range = StableRange> = WatchOf<Counter, Range>;
 export type WatchOptions = WatchOptionsOf<Counter>;
+
+/** One counter of SeqClient.stabilityMany(). The fields are those of Counter.stability(). */
+export interface StabilityQuery {
+  readonly counter: Counter;
+  readonly after?: SeqLike | undefined;
+  readonly token?: bigint | undefined;
+}
+
+type Cursors = Iterable<{ readonly counter: Counter; readonly after: SeqLike }>;
 
 /** A user number: bigint, safe integer or decimal string, in [0, 2^64). */
 export type UidLike = bigint | number | string;
@@ -192,13 +205,31 @@ export class SeqClient {
   /**
    * Follows many counters, as Counter.follow() does one, on one stream per AllocSvr. Counters can be added and deleted
    * at any time. Throws INVALID_ARGUMENT, CLOSED, or RESOURCE_EXHAUSTED above 100,000 counters per client.
+   * A cursor above its counter does not end the watch: see `onCursorAhead`.
    *
    *   const watch = client.watch([{ counter: client.key('inbox/ada'), after: 0n }]);
    *   for await (const { counter, after, upTo } of watch) await push(counter.key, after, upTo);
    */
-  watch(counters: Iterable<{ readonly counter: Counter; readonly after: SeqLike }> = [], options: WatchOptions = {}): Watch {
+  watch(counters: Cursors, options: WatchOptions & { readonly early: true }): Watch<EarlyRange>;
+  watch(counters?: Cursors, options?: WatchOptions): Watch;
+  watch(counters: Cursors = [], options: WatchOptions = {}): Watch {
     if (this.#isClosed) throw closedError();
     return this.#counterHost.reader.watch(counters, targetOf, options);
+  }
+
+  /**
+   * Does Counter.stability() for 1 to 1,000 counters, and answers all of them in input order as soon as one has news or
+   * fails. Items fail individually. The whole call rejects only with INVALID_ARGUMENT, ABORTED or CLOSED.
+   */
+  async stabilityMany(
+    queries: readonly StabilityQuery[],
+    options: CallOptions & { readonly waitMs?: number | undefined } = {},
+  ): Promise<(Stability | SeqError)[]> {
+    checkStabilityQueries(queries, options);
+    const wait = parseStableOptions(options, 0n);
+    parseCallOptions(wait.others, this.#config);
+    const parsed = queries.map(({ counter, after = 0n, token }) => ({ ...parseStableOptions({ after, token }, 0n), target: targetOf(counter) }));
+    return this.#counterHost.reader.stabilityMany(parsed, wait);
   }
 
   /** Returns the last number allocated for the uid, without allocating one. */
@@ -328,7 +359,14 @@ export class SeqClient {
     return {
       calls,
       writer: new Writer({ clock, random, closing, calls, termsOf }),
-      reader: new Reader({ clock, closing, ask, subscriptions: this.#subscriptions }),
+      reader: new Reader({
+        clock,
+        closing,
+        ask,
+        subscriptions: this.#subscriptions,
+        warn: this.#config.onWarning,
+        onCursorAhead: ({ target, ...rest }) => this.#events.emit('cursorAhead', { counter: new CounterHandle(this.#counterHost, target), ...rest }),
+      }),
     };
   }
 }

@@ -21,10 +21,11 @@ import {
   type ReserveOptions,
   type SeqLike,
   type SettleOptions,
+  type StabilityOptions,
   type StableOptions,
   type UidCallOptions,
 } from './options.js';
-import type { Reader, StableRange } from './reader.js';
+import type { EarlyRange, Reader, StableRange } from './reader.js';
 import { showTarget, type Target } from './routing/table.js';
 import type { AnswerDetail } from './transport/frame.js';
 import { CURRENT, type CurrentSeq, type FrameOp, NEXT, rangeOp, type SeqRange, type Stability } from './transport/operations.js';
@@ -66,6 +67,7 @@ export interface Counter {
    *
    * Without `waitMs`, the call waits only while nothing is known: for about one write timeout after a takeover, or with
    * servers of release 0.1.0. With `waitMs`, it waits up to that long for a number above `after`.
+   * Rejects with OUT_OF_RANGE if `after` is above the counter, because such a reader would skip records.
    */
   stable(options: StableOptions): Promise<bigint>;
   /**
@@ -73,17 +75,23 @@ export interface Counter {
    * stable(), then save `upTo` as the cursor. A new reader starts at 0. A range may hold no record, or very many.
    *
    * The iteration outlasts outages of any length. It ends with its signal, with `break`, or when the client is closed.
-   * It throws only errors that no retry can cure, such as INVALID_ARGUMENT and PERMISSION_DENIED, and
-   * RESOURCE_EXHAUSTED if the client already follows 100,000 counters.
+   * It throws only errors that no retry can cure, such as INVALID_ARGUMENT and PERMISSION_DENIED, OUT_OF_RANGE if
+   * `after` is above the counter, and RESOURCE_EXHAUSTED if the client already follows 100,000 counters.
+   *
+   * With `early`, records behind an open number can be shown at once, and only the cursor waits: see EarlyRange.
    */
+  follow(after: SeqLike, options: FollowOptions & { readonly early: true }): AsyncIterableIterator<EarlyRange>;
   follow(after: SeqLike, options?: FollowOptions): AsyncIterableIterator<StableRange>;
 
   /** The first step of write(). A repeat with the same id returns the same number while the owner remembers it. */
   reserve(options?: ReserveOptions): Promise<Reservation>;
   /** The last step of write(). Call it ONLY if the record is certainly committed, or certainly never will be. */
   settle(id: string, options?: SettleOptions): Promise<SettleOutcome>;
-  /** Returns the owner's answer behind stable(). Waits up to `waitMs` (default 0) for a stable number above `after`. */
-  stability(options?: Partial<StableOptions>): Promise<Stability>;
+  /**
+   * Returns the answer behind stable(), and rejects like it. Waits up to `waitMs` (default 0) for a stable number above
+   * `after`, or for a change of the given `token`.
+   */
+  stability(options?: StabilityOptions): Promise<Stability>;
 }
 
 /**
@@ -163,6 +171,8 @@ export class CounterHandle implements Counter {
     return this.#host.reader.stable(this.#target, parseStableOptions(options));
   }
 
+  follow(after: SeqLike, options: FollowOptions & { readonly early: true }): AsyncIterableIterator<EarlyRange>;
+  follow(after: SeqLike, options?: FollowOptions): AsyncIterableIterator<StableRange>;
   follow(after: SeqLike, options: FollowOptions = {}): AsyncIterableIterator<StableRange> {
     return this.#host.reader.follow(this.#target, after, options);
   }
@@ -176,7 +186,7 @@ export class CounterHandle implements Counter {
     return this.#host.calls.one(this.#target, settleOperation(parseReservationId(id), seq, cancel), others);
   }
 
-  async stability(options: Partial<StableOptions> = {}): Promise<Stability> {
+  async stability(options: StabilityOptions = {}): Promise<Stability> {
     return this.#host.reader.stability(this.#target, parseStableOptions(options, 0n));
   }
 }

@@ -1,5 +1,6 @@
 import type { SeqError } from '../base/errors.js';
 import type { Version } from '../model/version.js';
+import type { Counter } from './counter.js';
 import type { MonotonicityViolation } from './order-checker.js';
 
 /** The events that a client emits. */
@@ -13,6 +14,11 @@ export interface SeqClientEvents {
    * alert SeqsvrMonotonicityViolation.
    */
   readonly monotonicityViolation: MonotonicityViolation;
+  /**
+   * The cursor `after` of a watch or a follow is above its counter, which stands at `latest`. The reader would skip
+   * records. Emitted once for each such cursor.
+   */
+  readonly cursorAhead: { readonly counter: Counter; readonly after: bigint; readonly latest: bigint };
   /** The client was closed. Emitted once. */
   readonly closed: { readonly callsCutCount: number };
 }

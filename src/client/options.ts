@@ -54,8 +54,9 @@ export interface SeqClientOptions {
    */
   readonly auditedUids?: number;
   /**
-   * Called at most once, if the endpoints fail for half a second before the client has ever reached the cluster. Calls
-   * keep trying meanwhile. Default: process.emitWarning(), or nothing if `wire` is set.
+   * Called once if the endpoints fail for half a second before the client has ever reached the cluster. Calls
+   * keep trying meanwhile. Also called once for a watch with a cursor above its counter.
+   * Default: process.emitWarning(), or nothing if `wire` is set.
    */
   readonly onWarning?: (message: string) => void;
   /** For tests. Default: the system clock. */
@@ -105,7 +106,14 @@ export interface StableOptions extends CallOptions {
   readonly waitMs?: number | undefined;
 }
 
+export interface StabilityOptions extends Partial<StableOptions> {
+  /** The `token` of an earlier answer. The wait then also ends when a record above the cursor may have been committed. */
+  readonly token?: bigint | undefined;
+}
+
 export interface FollowOptions {
+  /** If true, a range has `showUpTo`, and also comes when a record above the stable number may have been committed. */
+  readonly early?: boolean | undefined;
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -174,9 +182,13 @@ const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']
 const UID_CALL_KEYS: ReadonlySet<string> = new Set(['floor', ...CALL_KEYS]);
 const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', ...UID_CALL_KEYS]);
 const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', 'cancel', ...CALL_KEYS]);
+const STABILITY_QUERIES_MAX = 1_000;
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
-const FOLLOW_KEYS: ReadonlySet<string> = new Set(['signal']);
-const WATCH_KEYS: ReadonlySet<string> = new Set(['signal', 'onError']);
+const STABILITY_KEYS: ReadonlySet<string> = new Set(['token', ...STABLE_KEYS]);
+const WAIT_KEYS: ReadonlySet<string> = new Set(['waitMs', ...CALL_KEYS]);
+const QUERY_KEYS: ReadonlySet<string> = new Set(['counter', 'after', 'token']);
+const FOLLOW_KEYS: ReadonlySet<string> = new Set(['early', 'signal']);
+const WATCH_KEYS: ReadonlySet<string> = new Set(['onError', 'onCursorAhead', ...FOLLOW_KEYS]);
 
 /** Validates the options and fills in defaults. Throws INVALID_ARGUMENT with the offending value and the rule. */
 export function parseClientOptions(options: SeqClientOptions): ClientConfig {
@@ -265,16 +277,27 @@ export function parseReservationId(id: unknown): string {
 /** StableOptions after validation. */
 export interface StableQuery {
   readonly after: bigint;
+  readonly token: bigint | undefined;
   readonly waitMs: number | undefined;
   readonly others: CallOptions;
 }
 
 /** Throws INVALID_ARGUMENT unless the options are as documented. `after` is required unless it has a default. */
-export function parseStableOptions(options: Partial<StableOptions>, defaultAfter?: bigint): StableQuery {
-  checkObject(options, 'options of stable', STABLE_KEYS);
-  const { after = defaultAfter, waitMs, ...others } = options;
+export function parseStableOptions(options: StabilityOptions, defaultAfter?: bigint): StableQuery {
+  checkObject(options, 'options of stable', defaultAfter === undefined ? STABLE_KEYS : STABILITY_KEYS);
+  const { after = defaultAfter, token, waitMs, ...others } = options;
+  if (token !== undefined && (typeof token !== 'bigint' || token < 1n)) throw invalid(`token must be that of an earlier answer, got ${show(token)}`);
   if (waitMs !== undefined) parseInteger(waitMs, { what: 'waitMs', min: 0, max: TIMEOUT_MAX_MS });
-  return { after: parseCursor(after), waitMs, others };
+  return { after: parseCursor(after), token, waitMs, others };
+}
+
+/** Throws INVALID_ARGUMENT unless the arguments of stabilityMany() have the documented shape. */
+export function checkStabilityQueries(queries: readonly object[], options: object): void {
+  checkObject(options, 'options of stabilityMany', WAIT_KEYS);
+  if (!Array.isArray(queries)) throw invalid(`queries must be an array, got ${show(queries)}`);
+  if (queries.length < 1 || queries.length > STABILITY_QUERIES_MAX)
+    throw invalid(`stabilityMany takes 1 to ${STABILITY_QUERIES_MAX} queries, got ${queries.length}`);
+  for (const query of queries) checkObject(query, 'a query of stabilityMany', QUERY_KEYS);
 }
 
 /** Throws INVALID_ARGUMENT unless the value is a SeqLike. */
@@ -292,13 +315,15 @@ export function parseCursor(value: unknown): bigint {
 export function checkFollowOptions(options: FollowOptions): void {
   checkObject(options, 'options of follow', FOLLOW_KEYS);
   checkSignal(options.signal);
+  parseBoolean(options.early ?? false, 'early');
 }
 
 /** Throws INVALID_ARGUMENT unless the options of a watch are as documented. */
-export function checkWatchOptions(options: FollowOptions & { readonly onError?: unknown }): void {
+export function checkWatchOptions(options: FollowOptions & { readonly onError?: unknown; readonly onCursorAhead?: unknown }): void {
   checkObject(options, 'options of watch', WATCH_KEYS);
   checkSignal(options.signal);
-  if (options.onError !== undefined) checkFunction(options.onError, 'onError');
+  parseBoolean(options.early ?? false, 'early');
+  for (const name of ['onError', 'onCursorAhead'] as const) if (options[name] !== undefined) checkFunction(options[name], name);
 }
 
 /** Throws INVALID_ARGUMENT unless the value is a function. */

@@ -1,7 +1,11 @@
+import { assert } from '../base/assert.js';
 import { type CancelSignal, onAbort } from '../base/cancellation.js';
 import type { Clock, Instant } from '../base/clock.js';
-import type { SeqError } from '../base/errors.js';
+import { optional, SeqError } from '../base/errors.js';
+import { parseCount } from '../model/ids.js';
 import { LeaseWait, shortestMs } from '../model/lease.js';
+import { WATCHES_PER_STREAM_MAX } from '../rpc/limits.js';
+import { type CursorAhead, cursorAheadError, CursorChecks } from './cursor-checks.js';
 import { abortedError, closedError } from './errors.js';
 import {
   type CallOptions,
@@ -25,10 +29,19 @@ export interface StableRange {
 }
 
 /**
+ * A range of a reader that passed `early`. Read (after, showUpTo] and show the records whose ids are new, but save only
+ * `upTo`, which may equal `after`. Records above `upTo` are read again, and may be shown out of order.
+ */
+export interface EarlyRange extends StableRange {
+  /** At least `upTo`. NEVER a cursor, because records below it may still appear. */
+  readonly showUpTo: bigint;
+}
+
+/**
  * Yields the stable ranges of many counters in turn. Nothing queues up behind a slow consumer; its ranges get longer.
  * The iteration ends with close(), with the signal, with `break`, or when the client is closed.
  */
-export interface Watch<Counter> extends AsyncIterableIterator<StableRange & { readonly counter: Counter }> {
+export interface Watch<Counter, Range = StableRange> extends AsyncIterableIterator<Range & { readonly counter: Counter }> {
   /** The number of watched counters. */
   readonly size: number;
   /**
@@ -38,6 +51,11 @@ export interface Watch<Counter> extends AsyncIterableIterator<StableRange & { re
   add(counter: Counter, after: SeqLike): void;
   /** Stops watching the counter's uid or key, and returns whether it was watched. */
   delete(counter: Counter): boolean;
+  /**
+   * Yields the ranges of all counters that are ready, so that one query can read them. A batch has 1 to `countMax`
+   * ranges (default 1,000, at most 100,000), each of another counter. It ends like the watch, and `break` closes that.
+   */
+  batches(countMax?: number): AsyncIterableIterator<(Range & { readonly counter: Counter })[]>;
   /** Ends the iteration. Idempotent. */
   close(): void;
 }
@@ -48,8 +66,14 @@ export interface WatchOptions<Counter> extends FollowOptions {
    * is deleted and the watch goes on. Default: the iteration throws the error and ends.
    */
   readonly onError?: (error: SeqError, counter: Counter) => void;
+  /**
+   * Called in a microtask, with OUT_OF_RANGE, for a cursor above its counter. The watch keeps that cursor, and so skips
+   * the records up to it, until add() replaces it. Default: one warning for each watch (the client's `onWarning`).
+   */
+  readonly onCursorAhead?: (error: SeqError, counter: Counter) => void;
 }
 
+const BATCH_COUNT_DEFAULT = 1_000;
 /** How many counters stable() remembers between calls. Above it, the least recently used one starts its wait anew. */
 const TRACKERS_MAX = 100_000;
 /** How many numbers of a counter may wait to become stable. Above it, one waits together with its closest successor. */
@@ -62,6 +86,8 @@ interface ReaderOptions {
   /** Asks the counter's owner once, without waiting for news. */
   readonly ask: (target: Target, options: CallOptions) => Promise<Stability>;
   readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
+  readonly onCursorAhead: (ahead: CursorAhead) => void;
+  readonly warn: ((message: string) => void) | undefined;
 }
 
 /** Tells the readers of one client how far they may read. */
@@ -72,61 +98,71 @@ export class Reader {
    * polls with a short wait would never advance while owners keep changing, hold a counter, or are of release 0.1.0.
    */
   readonly #trackers = new Map<Target, StableTracker>();
+  readonly #cursorChecks: CursorChecks;
 
   constructor(options: ReaderOptions) {
     this.#options = options;
+    this.#cursorChecks = new CursorChecks((target) => options.ask(target, { strict: true }));
   }
 
   async stable(target: Target, query: StableQuery): Promise<bigint> {
-    const { clock, ask } = this.#options;
     const { after, waitMs, others } = query;
-    const answer = await ask(target, others);
-    const tracker = this.#trackerOf(target, answer);
-    tracker.observe(answer, clock.now());
+    const { answer, tracker } = await this.#ask(target, after, others);
     const isKnown = ({ stable, latest }: Stability): boolean => waitMs === undefined && (stable !== undefined || latest <= after);
     if (tracker.stable <= after && waitMs !== 0 && !isKnown(answer)) {
-      await this.#wait(query, (finish, onError) => {
+      await this.#wait(query, [target], (_target, finish, onError) => {
         const onChange = (news?: Stability): void => {
           if (tracker.stable > after || (news !== undefined && isKnown(news))) finish();
         };
-        return track(this.#options, { target, after, tracker, onChange, onError });
+        return { target, after, tracker, onChange, onError };
       });
     }
     return higherOf(after, tracker.stable);
   }
 
   async stability(target: Target, query: StableQuery): Promise<Stability> {
-    const { ask, subscriptions } = this.#options;
-    const { after, waitMs = 0, others } = query;
-    const isNews = ({ stable }: Stability): boolean => stable !== undefined && stable > after;
-    let answer = await ask(target, others);
-    if (waitMs > 0 && !isNews(answer)) {
-      await this.#wait(query, (finish, onError) => {
-        const onStability = (news: Stability): void => {
-          answer = news;
-          if (isNews(news)) finish();
+    const [answer] = await this.stabilityMany([{ ...query, target }], query);
+    assert(answer !== undefined, 'each query has an answer');
+    if (answer instanceof SeqError) throw answer;
+    return answer;
+  }
+
+  /** Answers all queries as soon as one has news or fails, or after `waitMs`. Rejects only with ABORTED or CLOSED. */
+  async stabilityMany(queries: readonly CounterQuery[], wait: Wait): Promise<(Stability | SeqError)[]> {
+    const polls = queries.map((query) => new Poll(query));
+    const hasNews = (): boolean => polls.some((poll) => poll.hasNews);
+    const askAll = () => Promise.all(polls.map((poll) => this.#askFor(poll, wait.others)));
+    await askAll();
+    if ((wait.waitMs ?? 0) > 0 && !hasNews()) {
+      await this.#wait(wait, polls, (poll, finish) => {
+        const { target, after, token } = poll.query;
+        const onChange = (answer?: Stability | SeqError): void => {
+          if (answer !== undefined) poll.observe(answer);
+          if (poll.hasNews) finish();
         };
-        return subscriptions.subscribe({ target, after, onStability, onError });
+        return { target, after, early: token !== undefined, tracker: poll.tracker, onChange, onError: onChange };
       });
       // An answer from early in the wait would overstate `latestStableInMs`.
-      if (!isNews(answer)) answer = await ask(target, others);
+      if (!hasNews()) await askAll();
     }
-    return answer.stable === undefined ? answer : { ...answer, stable: higherOf(after, answer.stable) };
+    return polls.map((poll) => poll.result);
   }
 
   /** Starts at the first next(), so that an unused iterator holds nothing. A generator could not return mid-wait. */
   follow(target: Target, after: SeqLike, options: FollowOptions): AsyncIterableIterator<StableRange> {
     const counters = [{ counter: target, after: parseCursor(after) }];
     checkFollowOptions(options);
-    let watch: Watch<Target> | undefined;
+    let watch: CounterWatch<Target> | undefined;
     let hasReturned = false;
     const iterator: AsyncIterableIterator<StableRange> = {
       [Symbol.asyncIterator]: () => iterator,
       next: async () => {
         if (hasReturned) return DONE;
-        watch ??= this.watch(counters, () => target, { signal: options.signal });
+        watch ??= this.watch(counters, () => target, { ...options, onCursorAhead: (error) => watch?.fail(error) });
         const result = await watch.next();
-        return result.done ? DONE : { done: false, value: { after: result.value.after, upTo: result.value.upTo } };
+        if (result.done) return DONE;
+        const { counter: _counter, ...range } = result.value;
+        return { done: false, value: range };
       },
       return: () => {
         hasReturned = true;
@@ -141,9 +177,9 @@ export class Reader {
     counters: Iterable<{ readonly counter: Counter; readonly after: SeqLike }>,
     targetOf: (counter: Counter) => Target,
     options: WatchOptions<Counter>,
-  ): Watch<Counter> {
+  ): CounterWatch<Counter> {
     checkWatchOptions(options);
-    const watch = new CounterWatch(this.#options, targetOf, options);
+    const watch = new CounterWatch({ reader: this.#options, cursorChecks: this.#cursorChecks }, targetOf, options);
     try {
       for (const { counter, after } of counters) watch.add(counter, after);
     } catch (error) {
@@ -164,10 +200,34 @@ export class Reader {
     return tracker;
   }
 
-  /** Waits until `start` finishes, at most `waitMs`. `start` returns its clean-up. Rejects with ABORTED or CLOSED. */
-  async #wait(
-    { waitMs, others: { signal } }: StableQuery,
-    start: (finish: () => void, fail: (error: SeqError) => void) => () => void,
+  /** Asks the owner, and rejects with OUT_OF_RANGE if the cursor is above the counter. */
+  async #ask(target: Target, after: bigint, options: CallOptions): Promise<{ readonly answer: Stability; readonly tracker: StableTracker }> {
+    const { clock, ask } = this.#options;
+    let answer = await ask(target, options);
+    // A former owner with a faulty clock may not know the newest numbers, so only a STRICT answer rejects a cursor.
+    if (answer.latest < after) answer = await ask(target, { ...options, strict: true });
+    if (answer.latest < after) throw cursorAheadError({ target, after, latest: answer.latest });
+    const tracker = this.#trackerOf(target, answer);
+    tracker.observe(answer, clock.now());
+    return { answer, tracker };
+  }
+
+  async #askFor(poll: Poll, options: CallOptions): Promise<void> {
+    try {
+      const { answer, tracker } = await this.#ask(poll.query.target, poll.query.after, options);
+      poll.tracker = tracker;
+      poll.observe(answer);
+    } catch (error) {
+      if (!(error instanceof SeqError) || error.code === 'ABORTED' || error.code === 'CLOSED') throw error;
+      poll.observe(error);
+    }
+  }
+
+  /** Tracks a counter for each item until one finishes, at most `waitMs`. Rejects with ABORTED or CLOSED. */
+  async #wait<Item>(
+    { waitMs, others: { signal } }: Wait,
+    items: readonly Item[],
+    trackingOf: (item: Item, finish: () => void, fail: (error: SeqError) => void) => Tracking,
   ): Promise<void> {
     const { clock, closing } = this.#options;
     const cleanUps: (() => void)[] = [];
@@ -175,13 +235,78 @@ export class Reader {
       await new Promise<void>((resolve, reject) => {
         const stop = (): void => reject(closing.aborted ? closedError() : abortedError(signal).with({ definite: true }));
         if (closing.aborted || signal?.aborted) return stop();
-        cleanUps.push(start(resolve, reject), onAbort([closing, signal], stop));
+        for (const item of items) cleanUps.push(track(this.#options, trackingOf(item, resolve, reject)));
+        cleanUps.push(onAbort([closing, signal], stop));
         if (waitMs !== undefined) cleanUps.push(clock.after(waitMs, resolve));
       });
     } finally {
       for (const cleanUp of cleanUps) cleanUp();
     }
   }
+}
+
+type Wait = Pick<StableQuery, 'waitMs' | 'others'>;
+
+/** One counter of stabilityMany(). */
+export interface CounterQuery extends Pick<StableQuery, 'after' | 'token'> {
+  readonly target: Target;
+}
+
+/** What a call of stabilityMany() has learned about one counter. */
+class Poll {
+  readonly query: CounterQuery;
+  tracker = new StableTracker();
+  #answer: Stability;
+  #error: SeqError | undefined;
+  /** The newest token. A watch event may lack one. */
+  #token: bigint | undefined;
+  #hasHint = false;
+
+  constructor(query: CounterQuery) {
+    this.query = query;
+    this.#answer = { latest: 0n, latestStableInMs: 0, ...optional('token', query.token) };
+  }
+
+  get hasNews(): boolean {
+    return this.#error !== undefined || this.#hasHint || this.#stable > this.query.after;
+  }
+
+  get result(): Stability | SeqError {
+    const { after } = this.query;
+    const { latest, latestStableInMs } = this.#answer;
+    const stable = this.#answer.stable === undefined && this.#stable <= after ? undefined : higherOf(after, this.#stable);
+    const leftMs = this.#stable === latest && stable !== undefined ? 0 : latestStableInMs;
+    return this.#error ?? { ...optional('stable', stable), latest, latestStableInMs: leftMs, ...optional('token', this.#token) };
+  }
+
+  /** Other calls share the tracker and may have brought it a newer answer. */
+  get #stable(): bigint {
+    return this.tracker.stable < this.#answer.latest ? this.tracker.stable : this.#answer.latest;
+  }
+
+  observe(answer: Stability | SeqError): void {
+    if (answer instanceof SeqError) {
+      this.#error = answer;
+      return;
+    }
+    const { after, token } = this.query;
+    // An owner that is behind the cursor says nothing about it. The call's last question checks the cursor again.
+    if (answer.latest < after) return;
+    this.#hasHint ||= token !== undefined && answer.latest > after && isHint(this.#answer, answer);
+    this.#answer = answer;
+    this.#token = answer.token ?? this.#token;
+  }
+}
+
+/**
+ * Whether a record may have been committed between two answers. The highest settled number would not tell, because 101
+ * may be settled after 102. An answer has no token if its owner is older than 0.3.0, or withholds it after a takeover
+ * so that idle readers do not all read at once. A counter that had open numbers is not idle.
+ */
+function isHint(last: Stability | undefined, answer: Stability): boolean {
+  if (last === undefined) return true;
+  if (answer.token !== undefined) return answer.token !== last.token;
+  return answer.latest !== last.latest && last.latest > (last.stable ?? 0n);
 }
 
 /** A number that becomes stable by time alone. */
@@ -253,7 +378,7 @@ interface Tracking extends Omit<Subscriber, 'onStability'> {
 }
 
 /** Keeps a tracker up to date with the owner's answers and with time, until the returned function is called. */
-function track({ clock, subscriptions }: ReaderOptions, { target, after, tracker, onChange, onError }: Tracking): () => void {
+function track({ clock, subscriptions }: ReaderOptions, { tracker, onChange, ...subscriber }: Tracking): () => void {
   let cancelTimer: (() => void) | undefined;
   const update = (answer?: Stability): void => {
     const now = clock.now();
@@ -263,7 +388,7 @@ function track({ clock, subscriptions }: ReaderOptions, { target, after, tracker
     cancelTimer = leftMs === undefined ? undefined : clock.after(Math.ceil(leftMs), update);
     onChange(answer);
   };
-  const unsubscribe = subscriptions.subscribe({ target, after, onStability: update, onError });
+  const unsubscribe = subscriptions.subscribe({ ...subscriber, onStability: update });
   update();
   return () => {
     cancelTimer?.();
@@ -275,16 +400,24 @@ const DONE = { done: true, value: undefined } as const;
 
 interface Watched<Counter> {
   readonly counter: Counter;
+  readonly target: Target;
   readonly tracker: StableTracker;
   /** The end of the last range that was yielded. */
   cursor: bigint;
+  /** The owner's last answer. */
+  answer?: Stability;
+  /** True while the cursor is being checked, and once it has been reported as above the counter. */
+  isSuspect: boolean;
   stop?: () => void;
 }
 
+type RangeOf<Counter> = StableRange & { readonly counter: Counter };
+
 class CounterWatch<Counter> implements Watch<Counter> {
   readonly #reader: ReaderOptions;
+  readonly #cursorChecks: CursorChecks;
   readonly #targetOf: (counter: Counter) => Target;
-  readonly #onError: WatchOptions<Counter>['onError'];
+  readonly #options: WatchOptions<Counter>;
   readonly #detach: () => void;
   readonly #watched = new Map<Target, Watched<Counter>>();
   /** The counters with a range to yield, oldest first. */
@@ -294,14 +427,20 @@ class CounterWatch<Counter> implements Watch<Counter> {
   /** Wakes the pending next() calls. */
   readonly #wakers: (() => void)[] = [];
   #error: SeqError | undefined;
+  #hasWarned = false;
   #isClosed = false;
 
-  constructor(reader: ReaderOptions, targetOf: (counter: Counter) => Target, { signal, onError }: WatchOptions<Counter>) {
+  constructor(
+    { reader, cursorChecks }: { readonly reader: ReaderOptions; readonly cursorChecks: CursorChecks },
+    targetOf: (counter: Counter) => Target,
+    options: WatchOptions<Counter>,
+  ) {
     this.#reader = reader;
+    this.#cursorChecks = cursorChecks;
     this.#targetOf = targetOf;
-    this.#onError = onError;
-    this.#detach = onAbort([reader.closing, signal], () => this.close());
-    if (reader.closing.aborted || signal?.aborted) this.close();
+    this.#options = { ...options };
+    this.#detach = onAbort([reader.closing, options.signal], () => this.close());
+    if (reader.closing.aborted || options.signal?.aborted) this.close();
   }
 
   get size(): number {
@@ -314,13 +453,15 @@ class CounterWatch<Counter> implements Watch<Counter> {
     if (this.#isClosed) return;
     const tracker = this.#watched.get(target)?.tracker ?? new StableTracker();
     this.delete(counter);
-    const watched: Watched<Counter> = { counter, tracker, cursor };
-    const onChange = (): void => {
-      if (tracker.stable <= watched.cursor) return;
-      this.#ready.add(watched);
-      this.#wake();
-    };
-    watched.stop = track(this.#reader, { target, after: cursor, tracker, onChange, onError: (error) => this.#fail(error, counter) });
+    const watched: Watched<Counter> = { counter, target, tracker, cursor, isSuspect: false };
+    watched.stop = track(this.#reader, {
+      target,
+      after: cursor,
+      early: this.#options.early === true,
+      tracker,
+      onChange: (answer) => this.#onChange(watched, answer),
+      onError: (error) => this.#onError(error, counter),
+    });
     this.#watched.set(target, watched);
   }
 
@@ -340,21 +481,28 @@ class CounterWatch<Counter> implements Watch<Counter> {
     this.#wake();
   }
 
-  async next(): Promise<IteratorResult<StableRange & { readonly counter: Counter }, undefined>> {
-    while (!this.#isClosed) {
-      const watched = this.#ready.size === 0 ? undefined : this.#nextReady.next().value;
-      if (watched !== undefined) {
-        const { counter, cursor: after, tracker } = watched;
-        this.#ready.delete(watched);
-        watched.cursor = tracker.stable;
-        return { done: false, value: { counter, after, upTo: tracker.stable } };
-      }
-      await new Promise<void>((resolve) => this.#wakers.push(resolve));
-    }
-    const error = this.#error;
-    this.#error = undefined;
-    if (error !== undefined) throw error;
-    return DONE;
+  /** Ends the iteration, which throws `error`. */
+  fail(error: SeqError): void {
+    if (!this.#isClosed) this.#error = error;
+    this.close();
+  }
+
+  async next(): Promise<IteratorResult<RangeOf<Counter>, undefined>> {
+    const [value] = await this.#take(1);
+    return value === undefined ? DONE : { done: false, value };
+  }
+
+  batches(countMax = BATCH_COUNT_DEFAULT): AsyncIterableIterator<RangeOf<Counter>[]> {
+    parseCount(countMax, WATCHES_PER_STREAM_MAX);
+    const iterator: AsyncIterableIterator<RangeOf<Counter>[]> = {
+      [Symbol.asyncIterator]: () => iterator,
+      next: async () => {
+        const value = await this.#take(countMax);
+        return value.length === 0 ? DONE : { done: false, value };
+      },
+      return: () => this.return(),
+    };
+    return iterator;
   }
 
   return(): Promise<typeof DONE> {
@@ -366,12 +514,67 @@ class CounterWatch<Counter> implements Watch<Counter> {
     return this;
   }
 
-  #fail(error: SeqError, counter: Counter): void {
-    const onError = this.#onError;
+  /** Waits for at least one range. Returns none once the watch has ended. */
+  async #take(countMax: number): Promise<RangeOf<Counter>[]> {
+    while (!this.#isClosed && this.#ready.size === 0) await new Promise<void>((resolve) => this.#wakers.push(resolve));
+    const error = this.#error;
+    this.#error = undefined;
+    if (error !== undefined) throw error;
+    return Array.from({ length: Math.min(countMax, this.#ready.size) }, () => this.#takeOldest());
+  }
+
+  #takeOldest(): RangeOf<Counter> {
+    const watched = this.#nextReady.next().value;
+    assert(watched !== undefined, 'a counter is ready');
+    this.#ready.delete(watched);
+    const { counter, cursor: after, tracker, answer } = watched;
+    // Only the stable number moves the cursor. A hint says nothing about the records that may still appear.
+    const upTo = higherOf(after, tracker.stable);
+    watched.cursor = upTo;
+    return { counter, after, upTo, ...(this.#options.early === true && { showUpTo: higherOf(upTo, answer?.latest ?? 0n) }) };
+  }
+
+  #onChange(watched: Watched<Counter>, answer: Stability | undefined): void {
+    let isReady = watched.tracker.stable > watched.cursor;
+    if (answer !== undefined) {
+      if (answer.latest < watched.cursor) this.#checkCursor(watched);
+      isReady ||= this.#options.early === true && answer.latest > watched.cursor && isHint(watched.answer, answer);
+      watched.answer = answer;
+    }
+    if (!isReady) return;
+    this.#ready.add(watched);
+    this.#wake();
+  }
+
+  #checkCursor(watched: Watched<Counter>): void {
+    if (watched.isSuspect) return;
+    watched.isSuspect = true;
+    const { counter, target, cursor: after } = watched;
+    this.#cursorChecks.add({
+      target,
+      isWanted: () => this.#watched.get(target) === watched,
+      onLatest: (latest) => {
+        // After a failed check, the counter's next event starts another. No record is skipped without an event.
+        if (latest === undefined || latest >= after) watched.isSuspect = false;
+        else this.#reportCursor({ target, after, latest }, counter);
+      },
+    });
+  }
+
+  #reportCursor(ahead: CursorAhead, counter: Counter): void {
+    const { onCursorAhead } = this.#options;
+    const error = cursorAheadError(ahead);
+    this.#reader.onCursorAhead(ahead);
+    if (onCursorAhead !== undefined) return queueMicrotask(() => onCursorAhead(error, counter));
+    if (!this.#hasWarned) this.#reader.warn?.(`${error.message}. The watch goes on; the event 'cursorAhead' reports further such cursors`);
+    this.#hasWarned = true;
+  }
+
+  #onError(error: SeqError, counter: Counter): void {
+    const { onError } = this.#options;
     this.delete(counter);
-    if (onError !== undefined) return queueMicrotask(() => onError(error, counter));
-    this.#error = error;
-    this.close();
+    if (onError === undefined) this.fail(error);
+    else queueMicrotask(() => onError(error, counter));
   }
 
   #wake(): void {

@@ -40,7 +40,6 @@ const EXIT_OF: Readonly<Record<ErrorCode, number>> = {
 const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
   UNAVAILABLE: "is the cluster running? 'npm start' starts one here; --endpoints names another; 'seqctl cluster status' shows its health",
   TIMEOUT: "try a longer --timeout; 'seqctl cluster status' shows the cluster's health",
-  OUT_OF_RANGE: 'this uid has run out of numbers; use another uid',
   RESOURCE_EXHAUSTED: 'try again in a moment',
   WOULD_LOSE_QUORUM: "bring other stores up first; 'seqctl member list' shows them, and when they are lost for good: 'seqsvr store recover --help'",
   PROTOCOL: 'is the server at that address a seqsvr of the same version?',

@@ -101,9 +101,13 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       },
     },
     optionalInResponse: ['stable', 'token'],
-    example: { ...READER_EXAMPLE, body: { after: '0', waitMs: 1_000 }, answer: { stable: '1', latest: '1', latestStableInMs: 0 } },
-    run: async ({ counter, after, waitMs }, options, call) => {
-      const waited = waitMs === 0 ? undefined : await call.longPoll((signal) => counter.stability({ ...options, after, waitMs, signal }));
+    example: {
+      ...READER_EXAMPLE,
+      body: { after: '0', waitMs: 1_000 },
+      answer: { stable: '1', latest: '1', latestStableInMs: 0, token: '4294967298' },
+    },
+    run: async ({ counter, after, waitMs, token }, options, call) => {
+      const waited = waitMs === 0 ? undefined : await call.longPoll((signal) => counter.stability({ ...options, after, waitMs, token, signal }));
       const answer = waited ?? (await counter.stability({ ...options, after }));
       return {
         ...optional('stable', answer.stable),

@@ -228,7 +228,7 @@ export class MemorySeqServer {
 
   async #serve(type: OperationType, request: UnaryRequest, context: WaitContext): Promise<object> {
     const operation = decodeOperation(type, request, this.#node);
-    await this.#watchers.longPoll(operation, {
+    await this.#watchers.longPoll([operation], {
       deadlineMs: context.deadlineMs,
       isCancelled: () => context.isCancelled() || this.#closing !== undefined,
     });

@@ -11,6 +11,7 @@ import { IDENTITY_MUTANTS } from './identity-mutants.js';
 import { MISTAKE_MUTANTS } from './mistake-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
+import { READER_MUTANTS } from './reader-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { STORAGE_MUTANTS } from './storage-mutants.js';
@@ -32,6 +33,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MISTAKE_MUTANTS,
   ...MODEL_MUTANTS,
   ...RAFT_MUTANTS,
+  ...READER_MUTANTS,
   ...RPC_MUTANTS,
   ...SECOND_FAULT_MUTANTS,
   ...STORAGE_MUTANTS,

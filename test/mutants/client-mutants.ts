@@ -471,15 +471,15 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-read-cursor-goes-back', {
     rule: 'a client returns the larger of the cursor and the answer',
     file: 'client/reader.ts',
-    from: 'higherOf(after, tracker.stable)',
-    to: 'tracker.stable',
+    from: 'return higherOf(after, tracker.stable)',
+    to: 'return tracker.stable',
     test: ['client/reader.test.ts', 'returns the larger of the cursor'],
   }),
   mutant('client-read-echoes-the-cursor', {
     rule: 'an unknown stable number is reported as unknown',
     file: 'client/reader.ts',
-    from: 'answer.stable === undefined ? answer :',
-    to: 'answer.stable === undefined ? { ...answer, stable: after } :',
+    from: 'this.#answer.stable === undefined && this.#stable <= after',
+    to: 'false',
     test: ['client/reader.test.ts', 'does not echo the cursor'],
   }),
   mutant('client-read-wait-restarts', {

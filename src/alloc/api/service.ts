@@ -251,7 +251,7 @@ export class AllocService {
     const operation = decodeOperation(type, request, this.#node);
     const operations = () => [operation];
     const serve = () => this.#confirmIfStrict(request, operations, context, (confirmed) => this.#node.serve(operation, context, confirmed));
-    const wait = this.#watchers.longPoll(operation, context);
+    const wait = this.#watchers.longPoll([operation], context);
     return andThen(wait === undefined ? serve() : wait.then(serve), (result) => encodeResult(result, this.#routingUpdateFor(request.routingVersion)));
   }
 

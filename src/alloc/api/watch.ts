@@ -1,7 +1,7 @@
 import { type Clock, every, type Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
-import { parseAfter, type Stability } from '../../model/operation.js';
+import { type OperationOf, parseAfter, type Stability } from '../../model/operation.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { callerVersionFromWire } from '../../rpc/codec/model.js';
 import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
@@ -41,7 +41,9 @@ export interface WatchedNode extends Pick<AllocNode, 'table' | 'stability' | 'ex
   readonly sections: Pick<AllocNode['sections'], 'at'>;
 }
 
-/** A watch or a long poll. */
+type StableOperation = OperationOf<'stable', CounterLocation>;
+
+/** A watch, or one counter of a long poll. */
 interface Watcher {
   readonly counter: CounterLocation;
   /** Called when the counter's stability may have changed. */
@@ -71,7 +73,7 @@ export class Watchers {
 
   /** Throws RESOURCE_EXHAUSTED at WATCHERS_MAX. */
   add(watcher: Watcher): void {
-    if (this.#all.size >= WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
+    this.#requireRoom(1);
     const address = addressOf(watcher.counter);
     this.#byCounter.set(address, (this.#byCounter.get(address) ?? new Set<Watcher>()).add(watcher));
     this.#stats.watchCount = this.#all.add(watcher).size;
@@ -101,27 +103,27 @@ export class Watchers {
   }
 
   /**
-   * Waits until the number that a `stable` operation asks for is above its cursor, the counter cannot be served, or the
-   * time is up. Returns `undefined` if the operation needs no wait. The caller then serves it. Rejects like add().
+   * Waits until one of the `stable` operations has news or cannot be served, or their time is up. Returns `undefined` if
+   * they need no wait. The caller then serves them. Rejects like add().
    */
-  longPoll(operation: LocatedOperation, context: WaitContext): Promise<void> | undefined {
-    if (operation.type !== 'stable') return undefined;
-    const { counter, after, waitMs } = operation;
-    const deadlineMs = Math.min(this.#clock.nowMs() + waitMs, context.deadlineMs - LONG_POLL_MARGIN_MS);
-    const isOver = (now: Instant): boolean => {
+  longPoll(operations: readonly LocatedOperation[], context: WaitContext): Promise<void> | undefined {
+    const polls = operations.filter((operation) => operation.type === 'stable');
+    const deadlineMs = Math.min(this.#clock.nowMs() + (polls[0]?.waitMs ?? 0), context.deadlineMs - LONG_POLL_MARGIN_MS);
+    const isOver = (poll: StableOperation, now: Instant): boolean => {
       if (context.isCancelled() || now.monoMs >= deadlineMs) return true;
-      const answer = this.read(counter, now);
-      return answer instanceof SeqError || (answer?.stable ?? 0n) > after;
+      const answer = this.read(poll.counter, now);
+      return answer !== undefined && (answer instanceof SeqError || endsPoll(poll, answer));
     };
-    if (isOver(this.#clock.now())) return undefined;
+    if (polls.length === 0 || polls.some((poll) => isOver(poll, this.#clock.now()))) return undefined;
     return new Promise((resolve) => {
+      this.#requireRoom(polls.length);
       const finish = (): void => {
         cancelTimer();
-        this.delete(watcher);
+        for (const watcher of watchers) this.delete(watcher);
         resolve();
       };
-      const watcher: Watcher = { counter, check: (now) => (isOver(now) ? finish() : undefined) };
-      this.add(watcher);
+      const watchers = polls.map((poll): Watcher => ({ counter: poll.counter, check: (now) => (isOver(poll, now) ? finish() : undefined) }));
+      for (const watcher of watchers) this.add(watcher);
       const cancelTimer = this.#clock.after(deadlineMs - this.#clock.nowMs(), finish);
     });
   }
@@ -137,6 +139,10 @@ export class Watchers {
   /** Checks every watcher in the next turn, instead of at the next sweep. */
   wakeAll(): void {
     this.#wake(this.#all);
+  }
+
+  #requireRoom(count: number): void {
+    if (this.#all.size + count > WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
   }
 
   #wake(watchers: Set<Watcher> | undefined): void {
@@ -189,14 +195,22 @@ interface WatchStreamOptions {
 /** One counter on a Watch stream. All times are on the monotonic clock. */
 interface Watch extends Watcher {
   readonly id: number;
+  /** Whether the caller shows records above the stable number, and so wants to hear of each settle. */
+  readonly isEarly: boolean;
   /** The highest stable number that the caller has. */
   after: bigint;
   /** The `latest` of the last event, or `undefined` before the first event. */
   latest: bigint | undefined;
+  /** The token at the last event. */
+  token: bigint;
+  /** When to send a token that the last event withheld. */
+  tokenDueAtMs: number;
+  /** This watch's delay after a takeover. */
+  spreadMs: number;
   sentAtMs: number;
   /** When a higher `latest` was first seen. */
   risenAtMs: number | undefined;
-  /** No event is sent before this time unless `latest` rises. */
+  /** No event is sent before this time unless `latest` rises or an early watch has a new token. */
   quietUntilMs: number;
   /** Set while an event is throttled. */
   cancelTimer: (() => void) | undefined;
@@ -277,7 +291,7 @@ export class WatchStream {
     this.#flush();
   }
 
-  #add({ watchId: id, counter, after }: WatchedCounter, now: Instant): void {
+  #add({ watchId: id, counter, after, early }: WatchedCounter, now: Instant): void {
     const { node, watchers, admit } = this.#options;
     this.#remove(id);
     if (this.#watches.size >= WATCHES_PER_STREAM_MAX) throw tooManyWatches('a stream', WATCHES_PER_STREAM_MAX);
@@ -287,9 +301,13 @@ export class WatchStream {
     const { section, slot } = admit(counter, this.#knownVersion);
     const watch: Watch = {
       id,
+      isEarly: early,
       counter: { section, slot },
       after: parseAfter(after),
       latest: undefined,
+      token: 0n,
+      tokenDueAtMs: Number.POSITIVE_INFINITY,
+      spreadMs: 0,
       sentAtMs: Number.NEGATIVE_INFINITY,
       risenAtMs: undefined,
       quietUntilMs: Number.NEGATIVE_INFINITY,
@@ -315,14 +333,20 @@ export class WatchStream {
     });
   }
 
-  #report(watch: Watch, { stable, latest, latestStableInMs, epoch }: Stability, nowMs: number): void {
+  #report(watch: Watch, { stable, latest, latestStableInMs, epoch, token = 0n }: Stability, nowMs: number): void {
     const { node, watchers } = this.#options;
     const { section, slot } = watch.counter;
     const hasOnlyJumped = stable === undefined && latest > watch.after && node.sections.at(section)?.current(slot).exact === false;
-    const spreadMs = hasOnlyJumped ? watchers.nextSpreadMs(nowMs) : 0;
+    const isFirstSinceJump = hasOnlyJumped && latest !== watch.latest;
+    if (isFirstSinceJump) watch.spreadMs = watchers.nextSpreadMs(nowMs);
+    const spreadMs = hasOnlyJumped ? watch.spreadMs : 0;
+    // The new epoch changes every token, which would make all idle readers read at once.
+    const isWithheld = isFirstSinceJump && spreadMs > 0 && node.stability.signalOf(watch.counter) === 0;
     watch.quietUntilMs = spreadMs === 0 ? nowMs : nowMs + latestStableInMs + spreadMs;
+    watch.tokenDueAtMs = isWithheld ? nowMs + spreadMs : Number.POSITIVE_INFINITY;
     if (stable !== undefined && stable > watch.after) watch.after = stable;
     watch.latest = latest;
+    watch.token = token;
     watch.sentAtMs = nowMs;
     watch.risenAtMs = undefined;
     this.#emit({
@@ -330,7 +354,7 @@ export class WatchStream {
       stable,
       latest,
       latestStableInMs: latestStableInMs + spreadMs,
-      token: 0n,
+      token: watch.isEarly && !isWithheld ? token : 0n,
       epoch: BigInt(epoch),
       error: undefined,
     });
@@ -382,9 +406,15 @@ export class WatchStream {
   }
 }
 
+/** Waking whenever `latest` is above the cursor would make an early reader spin for as long as a number is open. */
+function endsPoll({ after, token }: StableOperation, answer: Stability): boolean {
+  return (answer.stable ?? 0n) > after || (token !== undefined && answer.token !== token && answer.latest > after);
+}
+
 /** Decides whether a watch is due an event, and notes when its `latest` rose. */
-function hasNews(watch: Watch, { stable = 0n, latest }: Stability, nowMs: number): boolean {
+function hasNews(watch: Watch, { stable = 0n, latest, token }: Stability, nowMs: number): boolean {
   if (watch.latest === undefined) return true;
+  if (watch.isEarly && latest > watch.after && (token !== watch.token || nowMs >= watch.tokenDueAtMs)) return true;
   if (latest === watch.latest) return stable > watch.after && nowMs >= watch.quietUntilMs;
   watch.risenAtMs ??= nowMs;
   return stable > watch.after || nowMs - watch.risenAtMs >= LATEST_DELAY_MS;

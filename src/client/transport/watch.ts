@@ -36,6 +36,8 @@ export interface Subscriber {
   readonly target: Target;
   /** The owner need not report stable numbers up to this one. */
   readonly after: bigint;
+  /** If true, the owner also reports each change of its token. */
+  readonly early?: boolean;
   readonly onStability: (stability: Stability) => void;
   /** Reports an error that no retry can cure. The subscription has ended. */
   readonly onError: (error: SeqError) => void;
@@ -244,10 +246,10 @@ class OwnerFeed {
     this.#subscribers.set(watchId, subscriber);
     if (this.#stream === undefined) return;
     if (this.#ids.size === 1) this.#expectResponse();
-    const { target, after } = subscriber;
+    const { target, after, early = false } = subscriber;
     this.#scheduleFlush();
     this.#added.set(watchId, {
-      early: false,
+      early,
       watchId,
       after,
       counter: typeof target === 'string' ? { $case: 'key', value: target } : { $case: 'uid', value: target },
@@ -361,10 +363,10 @@ class OwnerFeed {
 }
 
 /** Throws the event's error, or PROTOCOL if its numbers are impossible. */
-function stabilityOf({ stable, latest, latestStableInMs, error }: WatchEvent): Stability {
+function stabilityOf({ stable, latest, latestStableInMs, token, error }: WatchEvent): Stability {
   if (error !== undefined) throw asRemote(errorFromDetail(error));
   if (latest > SEQ_MAX || (stable ?? 0n) > latest) throw protocolError(`a watch needs stable <= latest <= 2^63-1, got ${stable} and ${latest}`);
-  return { ...optional('stable', stable), latest, latestStableInMs };
+  return { ...optional('stable', stable), latest, latestStableInMs, ...optional('token', token === 0n ? undefined : token) };
 }
 
 /** Removes and returns the oldest entries of a map. */

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
-import { SeqError } from '../../../src/client/client.js';
+import { type EarlyRange, SeqError } from '../../../src/client/client.js';
+import { CURSOR_CHECKS_MAX } from '../../../src/client/cursor-checks.js';
 import { StableTracker, WAITING_MAX } from '../../../src/client/reader.js';
 import { POLL_EVERY_MS, POLLS_MAX } from '../../../src/client/transport/watch.js';
 import { stableAfterMsOf } from '../../../src/model/stable.js';
@@ -100,9 +101,10 @@ describe('client/reader', () => {
     });
 
     it('advances for a caller that never waits, and keeps the cursors of readers apart', async () => {
-      cluster.answer = () => ({ seq: BigInt(cluster.ops.length) });
-      expect(await cluster.after(stable({ after: 50n, waitMs: 0 }), STRETCHED_MS)).to.equal(50n);
-      expect(await cluster.after(stable({ after: 0n, waitMs: 0 }))).to.equal(1n);
+      cluster.answer = () => ({ seq: BigInt(cluster.ops.length * 60) });
+      expect(await cluster.after(stable({ after: 50n, waitMs: 0 }))).to.equal(50n);
+      expect(await cluster.after(stable({ after: 0n, waitMs: 0 }), STRETCHED_MS)).to.equal(0n);
+      expect(await cluster.after(stable({ after: 0n, waitMs: 0 }))).to.equal(120n);
     });
 
     it('advances by time while the stable number of the owner stands still', async () => {
@@ -215,7 +217,183 @@ describe('client/reader', () => {
     });
   });
 
+  describe('stabilityMany', () => {
+    const many = (queries: readonly { after?: bigint; token?: bigint }[], waitMs = 1_000) =>
+      cluster.client.stabilityMany(
+        queries.map((query, uid) => ({ ...query, counter: cluster.client.uid(uid) })),
+        { waitMs },
+      );
+    const answerOf = (token: bigint) => ({ stable: 5n, latest: 9n, latestStableInMs: 2_000, token });
+    beforeEach(() => {
+      cluster.answer = () => ({ ...known(5n), token: 1n });
+    });
+
+    it('answers all counters when the token of one changes, and not before', async () => {
+      const call = many([{ after: 5n }, { after: 5n, token: 1n }]);
+      expect(await cluster.after(call, 100)).to.equal('pending');
+      expect([...cluster.watch.watched.values()].map(({ early }) => early)).to.deep.equal([false, true]);
+      cluster.watch.tell(answerOf(1n));
+      expect(await cluster.after(call, 100)).to.equal('pending');
+      cluster.watch.tell(answerOf(2n));
+      expect(await cluster.after(call)).to.deep.equal([answerOf(2n), answerOf(2n)]);
+    });
+
+    it('does not wait with an outdated token, unless nothing is above the cursor', async () => {
+      expect(await cluster.after(many([{ after: 5n, token: 7n }]))).to.deep.equal([answerOf(1n)]);
+      expect(await cluster.after(many([{ after: 9n, token: 7n }]), 999)).to.equal('pending');
+    });
+
+    it('ends when a number has become stable by time, although its owner does not know', async () => {
+      cluster.answer = () => ({ ...known(0n), kind: RESULT_KIND.stableUnknown });
+      const call = many([{ after: 5n }], 5_000);
+      expect([await cluster.after(call, 1_999), await cluster.after(call, 1)]).to.deep.equal([
+        'pending',
+        [{ stable: 9n, latest: 9n, latestStableInMs: 0 }],
+      ]);
+    });
+
+    it('fails items individually, and the whole call for invalid arguments', async () => {
+      const [good, bad] = (await cluster.after(many([{ after: 5n }, { after: 10n }]))) as unknown[];
+      expect([good, SeqError.is(bad, 'OUT_OF_RANGE')]).to.deep.equal([answerOf(1n), true]);
+      const tooMany = Array.from({ length: 1_001 }, () => ({}));
+      for (const call of [() => many([]), () => many(tooMany), () => many([{ token: 0n }]), () => many([{ after: -1n }]), () => many([{}], -1)])
+        expect(await cluster.after(call())).to.include({ code: 'INVALID_ARGUMENT' });
+    });
+  });
+
+  describe('an early reader', () => {
+    let ranges: string[];
+    const tell = async (event: Parameters<typeof cluster.watch.tell>[0]): Promise<string[]> => {
+      cluster.watch.tell({ latestStableInMs: 1_000, ...event });
+      await cluster.clock.settle();
+      return ranges.splice(0);
+    };
+    beforeEach(async () => {
+      ranges = [];
+      const read = async (reader: AsyncIterable<EarlyRange>): Promise<void> => {
+        for await (const { after, upTo, showUpTo } of reader) ranges.push(`${after}-${upTo}, show ${showUpTo}`);
+      };
+      void read(cluster.client.uid(1).follow(100n, { early: true }));
+      await cluster.clock.elapse(20);
+    });
+
+    it('shows records behind an open number at each settle, and moves its cursor only to stable numbers', async () => {
+      expect(await tell({ stable: 100n, latest: 103n, token: 1n })).to.deep.equal(['100-100, show 103']);
+      expect(await tell({ stable: 100n, latest: 103n, token: 2n })).to.deep.equal(['100-100, show 103']);
+      expect(await tell({ stable: 100n, latest: 104n, token: 2n })).to.deep.equal([]);
+      expect(await tell({ stable: 101n, latest: 104n, token: 3n })).to.deep.equal(['100-101, show 104']);
+      await cluster.clock.elapse(1_000);
+      expect(ranges).to.deep.equal(['101-104, show 104']);
+    });
+
+    it('is not woken by a new token while nothing is above its cursor', async () => {
+      for (const token of [1n, 2n]) expect(await tell({ stable: 100n, token })).to.deep.equal([]);
+    });
+
+    it('waits for the token of a new owner if it was idle', async () => {
+      await tell({ stable: 100n, token: 1n });
+      expect([await tell({ latest: 500n }), await tell({ latest: 500n, token: 2n })]).to.deep.equal([[], ['100-100, show 500']]);
+    });
+
+    it('reads at once after a takeover if numbers were open', async () => {
+      await tell({ stable: 100n, latest: 101n, token: 1n });
+      expect([await tell({ latest: 500n }), await tell({ latest: 500n })]).to.deep.equal([['100-100, show 500'], []]);
+    });
+  });
+
+  describe('a cursor above the counter', () => {
+    const watchAll = async (count: number, options: Parameters<typeof cluster.client.watch>[1] = {}) => {
+      const { client } = cluster;
+      const watch = client.watch(
+        Array.from({ length: count }, (_, uid) => ({ counter: client.uid(uid), after: 10n })),
+        options,
+      );
+      await cluster.clock.elapse(20);
+      cluster.watch.tell({ stable: 9n });
+      await cluster.clock.elapse(0);
+      return watch;
+    };
+    beforeEach(() => {
+      cluster.answer = () => known(9n);
+    });
+
+    it('is rejected by stable, stability and follow', async () => {
+      const { ended } = await follow(10n);
+      cluster.watch.tell({ stable: 9n });
+      for (const call of [stable({ after: 10n }), cluster.client.uid(1).stability({ after: 10n, waitMs: 500 }), ended].map((each) =>
+        each.catch((error: unknown) => error),
+      )) {
+        const error = await cluster.after(call);
+        expect(error).to.include({ code: 'OUT_OF_RANGE', definite: true });
+        expect(String(error)).to.contain('the cursor 10 is above the counter of uid 1, which stands at 9');
+      }
+      expect(await cluster.after(stable({ after: 9n }))).to.equal(9n);
+    });
+
+    it('is accepted if only an outdated owner is below it', async () => {
+      cluster.answer = ({ frame }) => (frame.strict ? { ...known(11n), seq: 11n } : known(9n));
+      expect(await cluster.after(stable({ after: 10n }))).to.equal(11n);
+      const { ended } = await follow(10n);
+      cluster.watch.tell({ stable: 9n });
+      expect(await cluster.after(ended, 100)).to.equal('pending');
+    });
+
+    it('makes a watch warn once, emit an event for each counter, and go on', async () => {
+      const seen: unknown[] = [];
+      cluster = new ScriptedCluster({ onWarning: () => seen.push('warning') });
+      cluster.answer = () => known(9n);
+      cluster.client.on('cursorAhead', ({ counter, after, latest }) => seen.push([counter.uid, after, latest]));
+      const watch = await watchAll(2);
+      cluster.watch.tell({ stable: 9n });
+      await cluster.clock.elapse(100);
+      expect(seen).to.have.deep.members(['warning', [0n, 10n, 9n], [1n, 10n, 9n]]);
+      cluster.watch.tell({ stable: 12n });
+      expect((await watch.next()).value).to.include({ after: 10n, upTo: 12n });
+    });
+
+    it('can be replaced by the handler of a watch', async () => {
+      const watch = cluster.client.watch([{ counter: cluster.client.uid(1), after: 10n }], {
+        onCursorAhead: (_error, counter) => watch.add(counter, 0n),
+      });
+      await cluster.clock.elapse(20);
+      cluster.watch.tell({ stable: 9n });
+      await cluster.clock.elapse(0);
+      expect((await watch.next()).value).to.include({ after: 0n, upTo: 9n });
+    });
+
+    it('is checked for a limited number of counters at once, and again after a failure', async () => {
+      cluster.table = tableOf(1, ['a:1', 'a:1', 'a:1']);
+      cluster.answer = () => 'lost';
+      let reportedCount = 0;
+      await watchAll(CURSOR_CHECKS_MAX + 10, { onCursorAhead: () => reportedCount++ });
+      expect(cluster.client.underWay).to.include({ calls: CURSOR_CHECKS_MAX });
+      await cluster.clock.elapse(11_000);
+      cluster.answer = () => known(9n);
+      cluster.watch.tell({ stable: 9n });
+      await cluster.clock.elapse(2_000);
+      expect(reportedCount).to.equal(CURSOR_CHECKS_MAX + 10);
+    });
+  });
+
   describe('watch', () => {
+    it('yields the counters that are ready in batches, and closes with them', async () => {
+      const { client } = cluster;
+      const watch = client.watch(Array.from({ length: 5 }, (_, uid) => ({ counter: client.uid(uid), after: 0 })));
+      const batches = watch.batches(3);
+      const first = batches.next();
+      await cluster.clock.elapse(20);
+      cluster.watch.tell({ stable: 2n });
+      const uids = [await first, await batches.next()].map(({ value }) => value.map(({ counter }: { counter: { uid: bigint } }) => counter.uid));
+      expect(uids).to.deep.equal([
+        [0n, 1n, 2n],
+        [3n, 4n],
+      ]);
+      expect(() => watch.batches(0)).to.throw('[1, 100000], got 0');
+      const pending = batches.next();
+      await batches.return?.();
+      expect([(await pending).done, watch.size]).to.deep.equal([true, 0]);
+    });
+
     it('uses one stream per owner, and joins the ranges that a slow consumer has not taken', async () => {
       const { client } = cluster;
       cluster.table = tableOf(

@@ -30,6 +30,7 @@ export interface Result {
   readonly kind?: number;
   readonly durationMs?: number;
   readonly stable?: bigint;
+  readonly token?: bigint;
   readonly epoch?: bigint;
   /** Replaces the number. */
   readonly error?: ErrorDetail;
@@ -107,10 +108,10 @@ export class ScriptedCluster {
         this.ops.push(op);
         const result = this.script.shift() ?? this.answer(op);
         if (result === 'lost') continue;
-        const { seq, kind, durationMs = 0, stable = 0n, epoch = 1n } = result;
+        const { seq, kind, durationMs = 0, stable = 0n, token = 0n, epoch = 1n } = result;
         const routing = result.routing && tableToWire(result.routing);
         const errors = result.error === undefined ? [] : [{ places: [at], error: result.error }];
-        const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable] };
+        const details = kind === undefined ? {} : { kinds: [kind], durationsMs: [durationMs], stables: [stable], tokens: [token] };
         this.clock.defer(() =>
           stream.reply({ id: frame.id, places: this.answersWholeFrames ? [] : [at], seqs: [seq], epoch, routing, errors, ...details }),
         );
@@ -144,7 +145,14 @@ class FakeWatch extends EventEmitter {
 
   /** Sends this event for every watched counter. */
   tell(event: Partial<WatchEvent>, routing?: WatchCountersResponse['routing']): void {
-    const events = [...this.watched.keys()].map((watchId) => ({ watchId, latest: event.stable ?? 0n, latestStableInMs: 0, epoch: 1n, ...event }));
+    const events = [...this.watched.keys()].map((watchId) => ({
+      watchId,
+      latest: event.stable ?? 0n,
+      latestStableInMs: 0,
+      token: 0n,
+      epoch: 1n,
+      ...event,
+    }));
     this.emit('data', { events, routing });
   }
 }

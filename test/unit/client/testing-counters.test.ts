@@ -29,6 +29,19 @@ describe('counters on a MemorySeqServer', () => {
     }
   });
 
+  it('shows a record behind an open number early, and rejects a cursor above the counter', async () => {
+    const inbox = client.key('inbox');
+    await inbox.reserve();
+    const ranges = inbox.follow(0n, { early: true });
+    await ranges.next();
+    const { token } = await inbox.stability();
+    const polled = inbox.stability({ token, waitMs: 60_000 });
+    await inbox.write(() => undefined);
+    expect((await ranges.next()).value).to.deep.equal({ after: 0n, upTo: 0n, showUpTo: 2n });
+    expect(await polled).to.include({ stable: 0n, latest: 2n });
+    expect(await inbox.stable({ after: 3n }).catch((error: unknown) => error)).to.include({ code: 'OUT_OF_RANGE' });
+  });
+
   it('splits long keys and ids over as many frames as they need', async () => {
     const keys = Array.from({ length: 150 }, (_, at) => String(at).padEnd(512, 'x'));
     expect(await client.nextManyKeys(keys)).to.deep.equal(keys.map(() => 1n));

@@ -156,7 +156,7 @@ describe('keys and readers over HTTP', () => {
     const poll = post('uids/42:stable', LONG_POLL);
     await untilWaiting(1);
     const [{ json }] = await Promise.all([poll, gateway.stop()]);
-    expect(json).to.deep.equal({ uid: '42', stable: '0', latest: '0', latestStableInMs: 0 });
+    expect(json).to.include({ uid: '42', stable: '0', latest: '0', latestStableInMs: 0 });
     await expectIdle(gateway);
   });
 });

@@ -63,8 +63,8 @@ describe('the description of the HTTP gateway', () => {
       expect(status, path).to.equal(200);
       expect(faultsOf(json, ref(answers), SCHEMAS), path).to.deep.equal([]);
       expect(faultsOf(example!.answer, ref(answers), SCHEMAS), path).to.deep.equal([]);
-      // What says something of the cluster differs from cluster to cluster, and the time left from call to call.
-      if (isCall) expect({ ...json, lastsMs: 0 }).to.deep.equal({ ...example!.answer, lastsMs: 0 });
+      // What says something of the cluster differs from cluster to cluster, and the time left and the token from call to call.
+      if (isCall) expect({ ...json, lastsMs: 0, token: '' }).to.deep.equal({ ...example!.answer, lastsMs: 0, token: '' });
     }
   });
 

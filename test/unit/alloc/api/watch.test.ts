@@ -1,0 +1,86 @@
+import { expect } from 'chai';
+import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
+import { counterOf, type FakeWatch, ServiceFixture } from './service-fixture.js';
+
+describe('early readers of an AllocSvr', () => {
+  const counter = counterOf(7n);
+  let fixture: ServiceFixture;
+  const reserve = (id: string) => fixture.call('reserve', { counter, id });
+  const settle = (id: string, uid = 7n) => fixture.call('settle', { counter: counterOf(uid), id });
+  beforeEach(async () => {
+    fixture = new ServiceFixture();
+    await fixture.start();
+    for (const id of ['dead', 'b', 'c']) await reserve(id);
+  });
+  afterEach(() => fixture.finish());
+
+  describe('a long poll with a token', () => {
+    async function waitedMs({ withToken = true, after = 0n }, act: () => Promise<unknown>): Promise<number> {
+      const { token } = await fixture.call('stable', { counter });
+      const startMs = fixture.clock.nowMs();
+      const polled = fixture
+        .call('stable', { counter, after, waitMs: 200, token: withToken ? token : 0n })
+        .then(() => fixture.clock.nowMs() - startMs);
+      await fixture.clock.elapse(70);
+      await act();
+      await fixture.clock.elapse(130);
+      return polled;
+    }
+
+    it('ends at each settle behind an open number, also of a lower number', async () => {
+      expect([await waitedMs({}, () => settle('c')), await waitedMs({}, () => settle('b'))]).to.deep.equal([70, 70]);
+    });
+
+    it('ends at the settle of a reservation that another owner made', async () => {
+      expect(await waitedMs({}, () => settle('elsewhere'))).to.equal(70);
+    });
+
+    it('waits although numbers are open, and while nothing is above its cursor', async () => {
+      expect([await waitedMs({}, () => reserve('d')), await waitedMs({ after: 4n }, () => settle('c'))]).to.deep.equal([200, 200]);
+    });
+
+    it('is the only kind of long poll that a settle behind an open number ends', async () => {
+      expect(await waitedMs({ withToken: false }, () => settle('c'))).to.equal(200);
+    });
+  });
+
+  describe('an early watch', () => {
+    let stream: FakeWatch;
+    const watchOf = (uid: number, early = true) => ({ watchId: uid, counter: counterOf(BigInt(uid)), after: 0n, early });
+    /** Returns the ids of the watches that got a token. */
+    const tokensWithin = async (ms: number): Promise<number[]> => {
+      await fixture.clock.elapse(ms);
+      return stream.responses.splice(0).flatMap(({ events }) => events.filter(({ token }) => token !== 0n).map(({ watchId }) => watchId));
+    };
+    beforeEach(() => {
+      stream = fixture.watch();
+    });
+    afterEach(() => stream.emit('cancelled'));
+
+    it('hears of settles behind an open number at once, but at most ten times a second', async () => {
+      stream.send({ add: [watchOf(7), { ...watchOf(7, false), watchId: 8 }] });
+      expect(await tokensWithin(200)).to.deep.equal([7]);
+      await settle('c');
+      await fixture.clock.settle();
+      expect(stream.take()).to.deep.equal(['7: 0 of 3']);
+      await settle('b');
+      expect([await tokensWithin(99), await tokensWithin(1), await tokensWithin(500)]).to.deep.equal([[], [7], []]);
+    });
+
+    it('gets its token late after a takeover if it is one of many idle ones, and at once if its counter is settled', async () => {
+      fixture.store.assign('a', 1);
+      fixture.store.push();
+      await settle('before', 1_900n);
+      stream.send({ add: Array.from({ length: 1_000 }, (_, at) => watchOf(1_000 + at)) });
+      expect(await tokensWithin(0))
+        .to.have.length(UNSPREAD_WATCHES_MAX + 1)
+        .and.include(1_900);
+      await settle('after', 1_950n);
+      expect(await tokensWithin(100))
+        .to.have.length.below(110)
+        .and.include(1_950);
+      expect((await tokensWithin(400)).length).to.be.closeTo(400, 60);
+      expect((await tokensWithin(500)).length).to.be.closeTo(400, 60);
+    });
+  });
+});
