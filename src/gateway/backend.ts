@@ -25,6 +25,8 @@ export interface Local {
    * that arrived together may share `now`, which must be read AFTER their arrival.
    */
   tryServe<Type extends OperationType>(operation: OperationOf<Type, Target>, now?: Instant): Results[Type] | undefined;
+  /** Does tryServe() for a `next` of the valid key in [from, to), usually without allocating. Returns the last number. */
+  takeKey(key: { readonly bytes: Buffer; readonly from: number; readonly to: number }, count: number, now: Instant): number | bigint | undefined;
 }
 
 /** A port that serves every counter in one protocol. It listens from its start, and rejects calls until serve(). */

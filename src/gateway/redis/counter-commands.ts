@@ -53,7 +53,7 @@ function increment(words: Words, session: Session, { count, now }: { readonly co
   const { pipeline, encodeInteger } = session;
   const key = pipeline.depth === 0 ? undefined : keyAt(words, 1);
   const isBusy = key !== undefined && pipeline.isBusy(key);
-  const last = isBusy ? undefined : local?.tryServe({ type: 'next', counter: key ?? keyAt(words, 1), count, floor: 0n }, now)?.last;
+  const last = isBusy ? undefined : local?.takeKey({ bytes: words.bytes, from: words.from(1), to: words.to(1) }, count, now);
   return last === undefined ? { target: key ?? keyAt(words, 1), count, encode: encodeInteger } : encodeInteger(last);
 }
 

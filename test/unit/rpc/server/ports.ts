@@ -1,7 +1,9 @@
 import { connect as connectHttp2 } from 'node:http2';
 import type { Socket } from 'node:net';
 import { expect } from 'chai';
+import { systemRandom } from '../../../../src/base/random.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
+import { RedisGateway } from '../../../../src/gateway/redis/server.js';
 import { HttpGateway } from '../../../../src/gateway/server.js';
 import type { Role } from '../../../../src/rpc/auth/access.js';
 import { type FrameStream, peerMethods, peerServiceOf } from '../../../../src/rpc/codec/peer.js';
@@ -67,6 +69,19 @@ export const PORTS: readonly Port[] = [
     callerOn: (socket) => httpCaller(socket, '/v1/uids/1'),
   },
   {
+    name: 'the Redis port',
+    alpn: 'redis',
+    role: 'client',
+    async start(options, work) {
+      const gateway = await RedisGateway.start({ ...options, random: systemRandom, onBug });
+      const current = () => work().then(() => ({ seq: 0n, exact: true }));
+      const client = { uid: () => ({ current }) } as unknown as Backend['client'];
+      gateway.serve({ client, table: () => undefined, charge: () => undefined });
+      return { address: gateway.address, close: () => gateway.stop() };
+    },
+    callerOn: (socket) => textCaller(socket, { request: '*3\r\n$11\r\nSEQ.CURRENT\r\n$3\r\nUID\r\n$1\r\n1\r\n', success: '*2' }),
+  },
+  {
     name: 'the admin port',
     alpn: 'http/1.1',
     role: 'admin',
@@ -92,11 +107,15 @@ function grpcCaller(socket: Socket, path: string): () => Promise<boolean> {
 }
 
 function httpCaller(socket: Socket, path: string): () => Promise<boolean> {
+  return textCaller(socket, { request: `GET ${path} HTTP/1.1\r\nhost: localhost\r\n\r\n`, success: 'HTTP/1.1 200' });
+}
+
+function textCaller(socket: Socket, { request, success }: { readonly request: string; readonly success: string }): () => Promise<boolean> {
   socket.resume();
   return () =>
     new Promise((resolve) => {
       if (socket.destroyed) return resolve(false);
-      socket.once('data', (chunk: Buffer) => resolve(chunk.toString().startsWith('HTTP/1.1 200'))).once('close', () => resolve(false));
-      socket.write(`GET ${path} HTTP/1.1\r\nhost: localhost\r\n\r\n`);
+      socket.once('data', (chunk: Buffer) => resolve(chunk.toString().startsWith(success))).once('close', () => resolve(false));
+      socket.write(request);
     });
 }

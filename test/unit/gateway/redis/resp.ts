@@ -1,0 +1,94 @@
+import { connect, type Socket } from 'node:net';
+
+export class ReplyError extends Error {}
+
+/** A decoded reply. An integer is a bigint, and a map is an object. */
+export type Value = string | bigint | null | ReplyError | readonly Value[] | { readonly [key: string]: Value };
+
+export type Word = string | number | bigint | Buffer;
+
+export function encode(...words: readonly Word[]): Buffer {
+  const parts = words.map((word) => (Buffer.isBuffer(word) ? word : Buffer.from(String(word))));
+  return Buffer.concat([
+    Buffer.from(`*${parts.length}\r\n`),
+    ...parts.flatMap((part) => [Buffer.from(`$${part.length}\r\n`), part, Buffer.from('\r\n')]),
+  ]);
+}
+
+/** Decodes the reply at `at`, and returns it with its end. Returns `undefined` if it is incomplete; throws if it is malformed. */
+export function decode(bytes: Buffer, at = 0): readonly [Value, number] | undefined {
+  const lineEnd = bytes.indexOf('\r\n', at);
+  if (lineEnd < 0) return undefined;
+  const [type, line] = [bytes.toString('latin1', at, at + 1), bytes.toString('utf8', at + 1, lineEnd)];
+  let end = lineEnd + 2;
+  if (type === '+') return [line, end];
+  if (type === '-') return [new ReplyError(line), end];
+  if (type === ':') return [BigInt(line), end];
+  if (type === '_' || (type === '$' && line === '-1')) return [null, end];
+  if (type === '$')
+    return bytes.length < end + Number(line) + 2 ? undefined : [bytes.toString('utf8', end, end + Number(line)), end + Number(line) + 2];
+  if (type !== '*' && type !== '%') throw new Error(`a reply begins with '${type}${line}'`);
+  const items: Value[] = [];
+  while (items.length < Number(line) * (type === '%' ? 2 : 1)) {
+    const item = decode(bytes, end);
+    if (item === undefined) return undefined;
+    items.push(item[0]);
+    end = item[1];
+  }
+  if (type === '*') return [items, end];
+  return [Object.fromEntries(items.flatMap((key, index) => (index % 2 === 0 ? [[key as string, items[index + 1]!]] : []))), end];
+}
+
+/** A small client that pipelines. An error reply is a value, and so is the end of the connection. */
+export class RespClient {
+  readonly socket: Socket;
+  readonly closed: Promise<void>;
+  readonly #waiting: ((value: Value) => void)[] = [];
+  #received = Buffer.alloc(0);
+
+  constructor(to: string | Socket) {
+    this.socket = typeof to === 'string' ? connect({ host: '127.0.0.1', port: Number(to.split(':')[1]), noDelay: true }) : to;
+    this.socket.on('error', () => undefined).on('data', (chunk: Buffer) => this.#onData(chunk));
+    this.closed = new Promise((resolve) => this.socket.once('close', () => resolve()));
+    void this.closed.then(() => this.#waiting.splice(0).map((resolve) => resolve(new ReplyError('closed'))));
+  }
+
+  call(...words: readonly Word[]): Promise<Value> {
+    return this.send(encode(...words));
+  }
+
+  /** Splits a command at its spaces, and shows an error as text with a leading '-'. */
+  async say(command: string): Promise<Value> {
+    return plain(await this.call(...command.split(' ')));
+  }
+
+  /** Sends raw bytes and returns the next reply. */
+  send(bytes: Buffer | string): Promise<Value> {
+    if (this.socket.destroyed) return Promise.resolve(new ReplyError('closed'));
+    if (bytes.length > 0) this.socket.write(bytes);
+    return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
+  /** Sends commands in one write, and returns a promise for each reply. */
+  pipeline(commands: readonly string[]): Promise<Value>[] {
+    this.socket.write(Buffer.concat(commands.map((command) => encode(...command.split(' ')))));
+    return commands.map(() => this.send('').then(plain));
+  }
+
+  #onData(chunk: Buffer): void {
+    this.#received = Buffer.concat([this.#received, chunk]);
+    const values: Value[] = [];
+    let at = 0;
+    for (let reply = decode(this.#received); reply !== undefined; reply = decode(this.#received, at)) {
+      values.push(reply[0]);
+      at = reply[1];
+    }
+    this.#received = this.#received.subarray(at);
+    for (const [index, resolve] of this.#waiting.splice(0, values.length).entries()) resolve(values[index] ?? null);
+  }
+}
+
+export function plain(value: Value): Value {
+  if (value instanceof ReplyError) return `-${value.message}`;
+  return Array.isArray(value) ? value.map(plain) : value;
+}
