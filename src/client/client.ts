@@ -7,7 +7,7 @@ import { RANGE_COUNT_MAX } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { isSame, NO_VERSION, type Version } from '../model/version.js';
 import { Calls } from './calls.js';
-import { type Counter, type CounterHost, CounterHandle, targetOf, Writer } from './counter.js';
+import { type Counter, type CounterHost, CounterHandle, targetOf, targetsOf } from './counter.js';
 import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
 import { ClientStats, type SeqClientMetrics } from './metrics.js';
@@ -34,14 +34,17 @@ import { SetConnections } from './routing/set.js';
 import type { Target } from './routing/table.js';
 import { CURRENT, type CurrentSeq, NEXT, rangeOp, type SeqRange, type Stability, stabilityOp } from './transport/operations.js';
 import { Subscriptions } from './transport/watch.js';
+import { type Reservations, type StoreRecords, Writer } from './writer.js';
 
 export type { Clock } from '../base/clock.js';
 export { type ErrorCode, SeqError, type SeqErrorOptions } from '../base/errors.js';
 export type { Random } from '../base/random.js';
 export type { Version } from '../model/version.js';
-export type { Counter, Reservation, SettleOutcome, StoreRecord } from './counter.js';
+export type { Counter } from './counter.js';
+export { RolledBack } from './errors.js';
+export type { Reservation, Reservations, StoreRecord, StoreRecords } from './writer.js';
 export type { EarlyRange, StableRange } from './reader.js';
-export type { CurrentSeq, SeqRange, Stability } from './transport/operations.js';
+export type { CurrentSeq, SeqRange, SettleOutcome, Stability } from './transport/operations.js';
 export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
 export type { CallMethod, SeqClientMetrics } from './metrics.js';
@@ -106,10 +109,13 @@ export class SeqClient {
   readonly #warning: StartupWarning;
   readonly #stats = new ClientStats();
   readonly #calls: Calls;
+  /** Carries the last settles while close() waits for running writes. */
+  readonly #closingCalls: Calls;
   readonly #closing = new Canceller();
   readonly #subscriptions: Subscriptions;
   readonly #counterHost: CounterHost;
   #isClosed = false;
+  #closed = Promise.resolve();
 
   private constructor(config: ClientConfig) {
     this.#config = config;
@@ -127,6 +133,7 @@ export class SeqClient {
     };
     this.#sets = new SetConnections(config, events, { stats: this.#stats, orderChecker: this.#createOrderChecker(config.auditedUids) });
     this.#calls = new Calls(config, this.#sets, this.#stats);
+    this.#closingCalls = new Calls(config, this.#sets, this.#stats);
     this.#subscriptions = new Subscriptions(this.#sets, config);
     this.#counterHost = this.#createCounterHost();
   }
@@ -200,6 +207,26 @@ export class SeqClient {
   /** Does for keys what nextMany() does for uids. Rejects with INVALID_ARGUMENT if the cluster has no key slots. */
   async nextManyKeys(keys: readonly string[], options?: CallOptions): Promise<(bigint | SeqError)[]> {
     return this.#calls.many(parseKeys(keys), options);
+  }
+
+  /**
+   * Does Counter.write() for one transaction that stores a record for each of 1 to 1,000 counters, in two round trips to
+   * each owner. `store` gets the numbers in the order of `counters`, and the call resolves with the final ones. A uid or
+   * key that is listed twice gets one number. If any number cannot be reserved, `store` does not run and all are freed.
+   *
+   * If records were late, `store` runs AGAIN with higher numbers for those counters and the same for the others, so it
+   * must upsert by counter and record id. Two transactions may be in a different order in different counters. Rejects
+   * with RESOURCE_EXHAUSTED if the client would be writing more than 20,000 counters at once.
+   */
+  async writeMany(counters: readonly Counter[], store: StoreRecords, options: CallOptions = {}): Promise<bigint[]> {
+    parseCallOptions(options, this.#config);
+    return this.#counterHost.writer.writeMany(targetsOf(counters), store, options);
+  }
+
+  /** The first step of writeMany(): reserves a number for every counter, or for none. End each with Counter.settle(). */
+  async reserveMany(counters: readonly Counter[], options: CallOptions = {}): Promise<Reservations> {
+    parseCallOptions(options, this.#config);
+    return this.#counterHost.writer.reserveMany(targetsOf(counters), options);
   }
 
   /**
@@ -319,17 +346,27 @@ export class SeqClient {
     replaceTls(this.#config, tls);
   }
 
-  /** Rejects all calls in flight with CLOSED, ends all follows and watches, and closes the connections. Idempotent. */
+  /**
+   * Rejects all calls in flight with CLOSED, ends all follows and watches, and aborts the signal of each running `store`.
+   * It then waits up to 5 s for those writes and settles them, so that no reader stalls, and closes the connections. Idempotent.
+   */
   close(): Promise<void> {
-    if (this.#isClosed) return Promise.resolve();
+    if (this.#isClosed) return this.#closed;
     this.#isClosed = true;
     this.#events.emit('closed', { callsCutCount: this.#calls.inFlightCount });
     this.#calls.close();
     this.#warning.cancel();
     this.#closing.abort(closedError());
     this.#subscriptions.close();
-    this.#sets.close();
-    return Promise.resolve();
+    for (const { attempts } of this.#sets.all) attempts.close(closedError());
+    this.#closed = new Promise((resolve) => {
+      this.#counterHost.writer.drain(() => {
+        this.#closingCalls.close();
+        this.#sets.close();
+        resolve();
+      });
+    });
+    return this.#closed;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -358,7 +395,7 @@ export class SeqClient {
     };
     return {
       calls,
-      writer: new Writer({ clock, random, closing, calls, termsOf }),
+      writer: new Writer({ clock, random, closing, calls, closingCalls: this.#closingCalls, termsOf }),
       reader: new Reader({
         clock,
         closing,

@@ -9,6 +9,28 @@ const BUSY_RETRY_AFTER_MS = 100;
 /** How long the endpoints may fail at the start without a warning. Another endpoint usually responds within it. */
 const WARN_AFTER_MS = 500;
 
+/** Marks a RolledBack in every copy of this package. A name would also match an application's own class. */
+const ROLLED_BACK = Symbol.for('seqsvr.RolledBack');
+
+/**
+ * Thrown by the `store` of a write to say that nothing was or will be committed. The write frees its numbers, so that
+ * readers need not wait, and rejects with `cause`. Throw it ONLY after your own ROLLBACK has succeeded, or before the
+ * transaction began. A timeout or a lost connection during COMMIT is no rollback: readers could miss the record.
+ */
+export class RolledBack extends Error {
+  override readonly name = 'RolledBack';
+
+  constructor(cause: unknown) {
+    super('the transaction was rolled back', { cause });
+    Object.defineProperty(this, ROLLED_BACK, { value: true });
+  }
+
+  /** Unlike `instanceof`, this also recognises the errors of other copies of this package, which bundlers make. */
+  static is(error: unknown): error is RolledBack {
+    return typeof error === 'object' && error !== null && ROLLED_BACK in error;
+  }
+}
+
 /** Translates an error from a server or the network into what it means for the client. */
 export function asRemote(error: SeqError): SeqError {
   // CLOSED refers to the server here, and another server may be available.

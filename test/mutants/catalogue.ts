@@ -16,6 +16,7 @@ import { RPC_MUTANTS } from './rpc-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { STORAGE_MUTANTS } from './storage-mutants.js';
 import { STORE_MUTANTS } from './store-mutants.js';
+import { WRITER_MUTANTS } from './writer-mutants.js';
 import type { Mutant } from './mutant.js';
 
 /** Every seeded bug, in the order in which they are tried. Names are unique. */
@@ -38,4 +39,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...SECOND_FAULT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...STORE_MUTANTS,
+  ...WRITER_MUTANTS,
 ];

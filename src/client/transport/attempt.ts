@@ -176,8 +176,12 @@ export class Attempts {
     return sumUnderWay([...this.#streams.values()].flat().map((stream) => stream?.underWay ?? {}));
   }
 
+  /** Fails all operations and closes their streams. A later operation opens a new one. */
   close(error: SeqError): void {
-    for (const lanes of [...this.#streams.values(), this.#retired]) for (const stream of lanes) stream?.close(error);
+    const streams = [...this.#streams.values(), [...this.#retired]].flat();
+    this.#streams.clear();
+    this.#ownerStreams = [];
+    for (const stream of streams) stream?.close(error);
   }
 
   #streamToAlloc(alloc: number, lane: number): OperationStream | undefined {

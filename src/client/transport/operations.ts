@@ -30,6 +30,20 @@ export interface Stability {
   readonly token?: bigint;
 }
 
+/**
+ * - `inTime`: every reader will see the record.
+ * - `late`: readers may have passed the number, or it was cancelled. Store the record again under a new reservation.
+ * - `unknown`: the owner does not know the id. The record was in time if it was committed within `lastsMs`.
+ */
+export type SettleOutcome = 'inTime' | 'late' | 'unknown';
+
+/** The answer to a reserve. */
+export interface Grant {
+  readonly seq: bigint;
+  /** `undefined` if the number is not reserved, because the server does not know reservations. */
+  readonly reservedMs: number | undefined;
+}
+
 /** How an operation on one counter is written in a frame, and how its answer is read. */
 export interface FrameOp<Value> {
   /** The name of the call in metrics and traces. */
@@ -47,6 +61,24 @@ export const CURRENT: FrameOp<CurrentSeq> = { method: 'current', count: 0, inten
 
 export function rangeOp(count: number): FrameOp<SeqRange> {
   return { method: 'nextRange', count, intent: undefined, read: (first) => ({ first, last: first + BigInt(count - 1) }) };
+}
+
+export function reserveOp(id: string, mayBeKnown: boolean): FrameOp<Grant> {
+  return { method: 'next', count: 1, intent: { kind: OP_KIND.reserve, id, mayBeKnown }, read: readGrant };
+}
+
+function readGrant(seq: bigint, _isExact: boolean, detail: AnswerDetail | undefined): Grant {
+  return { seq, reservedMs: detail?.kind === RESULT_KIND.reserved ? detail.durationMs : undefined };
+}
+
+export function settleOp({ id, seq: storedSeq, cancel }: Pick<Intent, 'id' | 'seq' | 'cancel'>): FrameOp<SettleOutcome> {
+  const read: FrameOp<SettleOutcome>['read'] = (seq, _isExact, detail) => {
+    // An owner of release 0.2.0 ignores the number. Its verdict may be on another one, which a retry has reserved.
+    if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
+    if (detail?.kind === RESULT_KIND.inTime) return 'inTime';
+    return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
+  };
+  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true, seq: storedSeq, cancel }, read };
 }
 
 /** `terms` returns the write terms of the counter's set at the time of the answer. */

@@ -22,6 +22,8 @@ export interface SeenOp {
   readonly kind: number;
   readonly id: string;
   readonly frame: OpsFrame;
+  /** The index of the operation in its frame. */
+  readonly at: number;
 }
 
 /** Without `kind`, this is what a server of release 0.1.0 answers. */
@@ -104,7 +106,7 @@ export class ScriptedCluster {
     stream.onFrame = (frame) => {
       for (let at = 0; at < frame.uids.length + frame.keyEnds.length; at++) {
         const id = Buffer.from(frame.reservationIds).toString('utf8', frame.reservationIdEnds[at - 1], frame.reservationIdEnds[at]);
-        const op = { address, kind: frame.kinds[at] ?? 0, id, frame };
+        const op = { address, kind: frame.kinds[at] ?? 0, id, frame, at };
         this.ops.push(op);
         const result = this.script.shift() ?? this.answer(op);
         if (result === 'lost') continue;

@@ -18,7 +18,7 @@ const next = (count = 1, floor = 0n) => ({ type: 'next', count, floor }) as cons
 const current = (floor = 0n) => ({ type: 'current', floor }) as const;
 const advance = (to: bigint) => ({ type: 'advance', to }) as const;
 const reserve = (id: string, floor = 0n) => ({ type: 'reserve', id, floor }) as const;
-const settle = (id: string) => ({ type: 'settle', id }) as const;
+const settle = (id: string, more: { seq?: bigint; cancel?: boolean } = {}) => ({ type: 'settle', id, ...more }) as const;
 const stable = (after = 0n, waitMs = 0) => ({ type: 'stable', after, waitMs }) as const;
 
 /** Each script runs on a new counter. */
@@ -55,6 +55,17 @@ const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
     [settle('a'), { outcome: 'inTime' }],
     [reserve('a'), { seq: '1', lastsMs: '0' }],
     [settle(''), INVALID],
+    [reserve('b'), { seq: '2' }],
+    [settle('b', { seq: 1n }), { outcome: 'unknown' }],
+    [settle('b', { seq: 1n, cancel: true }), { outcome: 'unknown' }],
+    [settle('b', { seq: 2n ** 63n }), INVALID],
+    [stable(), { stable: '1' }],
+    [settle('b', { seq: 2n, cancel: true }), { outcome: 'late' }],
+    [stable(), { stable: '2' }],
+    [settle('b', { seq: 2n }), { outcome: 'late' }],
+    [settle('early', { cancel: true }), { outcome: 'late' }],
+    [reserve('early'), { seq: '3', lastsMs: '0' }],
+    [stable(), { stable: '3' }],
   ],
   stable: [
     [stable(), { stable: '0', latest: '0', latestStableInMs: '0' }],

@@ -53,7 +53,7 @@ function nodeClient(address: string): Protocol {
         case 'reserve':
           return { ...(await counter.reserve({ id: operation.id, floor: operation.floor })) };
         case 'settle':
-          return { outcome: await counter.settle(operation.id) };
+          return { outcome: await counter.settle(operation.id, { seq: operation.seq, cancel: operation.cancel }) };
         case 'stable':
           return { ...(await counter.stability({ after: operation.after, waitMs: operation.waitMs })) };
         default:

@@ -1,0 +1,390 @@
+import { setMaxListeners } from 'node:events';
+import { type CancelSignal, onAbort } from '../base/cancellation.js';
+import type { Clock, Instant } from '../base/clock.js';
+import { messageOf, optional, SeqError } from '../base/errors.js';
+import type { Random } from '../base/random.js';
+import type { UnderWay } from '../base/under-way.js';
+import { longestMs } from '../model/lease.js';
+import { DEFAULT_WRITE_TIMEOUT_MS, type WriteTerms, writeTimeoutMsOf } from '../model/stable.js';
+import type { Calls } from './calls.js';
+import { abortedError, busyError, closedError, RolledBack } from './errors.js';
+import {
+  type CallOptions,
+  checkFunction,
+  parseReserveOptions,
+  type ReserveOptions,
+  SET_CALLS_IN_FLIGHT_MAX,
+  type UidCallOptions,
+} from './options.js';
+import { showTarget, type Target } from './routing/table.js';
+import { type FrameOp, type Grant, reserveOp, settleOp, type SettleOutcome } from './transport/operations.js';
+
+/**
+ * Stores a record under `seq`, and returns or resolves only once it is COMMITTED. `signal` is aborted when the time is
+ * up, the write is aborted or the client is closed. Writes share signals, so it may also fire after the return.
+ */
+export type StoreRecord = (seq: bigint, signal: AbortSignal) => unknown;
+
+/** Does for one transaction with many records what StoreRecord does for one. `seqs` has a number for each counter, in order. */
+export type StoreRecords = (seqs: bigint[], signal: AbortSignal) => unknown;
+
+export interface Reservation {
+  readonly seq: bigint;
+  readonly id: string;
+  /** The time left to commit the record. If it is 0, store nothing and reserve again with a new id. */
+  readonly lastsMs: number;
+}
+
+/** The reservations of one transaction. They share an id. */
+export interface Reservations {
+  /** A number for each counter, in order. */
+  readonly seqs: bigint[];
+  readonly id: string;
+  /** The time left to commit all records. If it is 0, store nothing, cancel them and reserve again. */
+  readonly lastsMs: number;
+}
+
+/** A write rejects with TIMEOUT after this many rounds were all late. */
+export const WRITE_ROUNDS_MAX = 5;
+/** The longest that close() waits for running writes. */
+export const CLOSE_GRACE_MS = 5_000;
+/** The timeout of a cancel. It covers a planned move and one lost attempt. After a crash, readers wait in any case. */
+const CANCEL_TIMEOUT_MS = 2_000;
+/** The maximum number of writes that share a StoreDeadline. It bounds the listeners of one AbortSignal. */
+const DEADLINE_SHARERS_MAX = 128;
+/** How much too early a shared StoreDeadline may fire. */
+const DEADLINE_SLACK_MS = 5;
+/** How many reservation ids share their random part. V8 caches the text of so few numbers. */
+const IDS_PER_PREFIX = 1_000;
+
+interface WriterOptions {
+  readonly calls: Calls;
+  /** Carries settles and cancels from the start of close() to its end. */
+  readonly closingCalls: Calls;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Aborted when the client is closed. */
+  readonly closing: CancelSignal;
+  readonly termsOf: (target: Target) => WriteTerms;
+}
+
+/** The number of one counter in one round. */
+interface Claim {
+  readonly target: Target;
+  /** `undefined` until the owner has answered. */
+  seq: bigint | undefined;
+  /** The writer's time, counted from the start of the round. */
+  lastsMs: number;
+  /** Whether an owner may hold a reservation for which no cancel was sent. */
+  mayBeHeld: boolean;
+}
+
+/** One attempt to store the records of a write. Its counters share an id. No other writer knows it, so it may be cancelled. */
+interface Round {
+  readonly id: string;
+  /** Read BEFORE the first send, because a number may be from any of the attempts. */
+  readonly askedAt: Instant;
+  readonly claims: readonly Claim[];
+  isCancelled: boolean;
+}
+
+/** Carries out the writes of one client: reserve, store, settle, and all of it again for the records that were late. */
+export class Writer {
+  readonly #options: WriterOptions;
+  #idPrefix = '';
+  #idCount = 0;
+  #newestDeadline: StoreDeadline | undefined;
+  #storingCount = 0;
+  /** The counters of all running writes, reserves and cancels. */
+  #busyCount = 0;
+  #onIdle: (() => void) | undefined;
+
+  constructor(options: WriterOptions) {
+    this.#options = options;
+  }
+
+  get underWay(): UnderWay {
+    return { recordsBeingStored: this.#storingCount, countersBeingWritten: this.#busyCount };
+  }
+
+  async write(target: Target, store: StoreRecord, options: UidCallOptions | undefined): Promise<bigint> {
+    checkFunction(store, 'store');
+    const claim = claimOf(target);
+    await this.#run([claim], (signal) => store(claim.seq ?? 0n, signal), options);
+    return claim.seq ?? 0n;
+  }
+
+  async writeMany(targets: readonly Target[], store: StoreRecords, options: CallOptions): Promise<bigint[]> {
+    checkFunction(store, 'store');
+    const { claims, seqs } = this.#admit(targets);
+    await this.#run(claims, (signal) => store(seqs(), signal), options);
+    return seqs();
+  }
+
+  async reserveMany(targets: readonly Target[], options: CallOptions): Promise<Reservations> {
+    const { claims, seqs } = this.#admit(targets);
+    this.#busyCount += claims.length;
+    try {
+      const { id, askedAt } = await this.#beginRound(claims, options);
+      return { id, seqs: seqs(), lastsMs: Math.max(0, Math.floor(leastMsOf(claims) - longestMs(askedAt, this.#options.clock.now()))) };
+    } finally {
+      this.#leave(claims.length);
+    }
+  }
+
+  async reserve(target: Target, options: ReserveOptions): Promise<Reservation> {
+    const { id: given, others } = parseReserveOptions(options);
+    const { clock, calls } = this.#options;
+    const id = given ?? this.#newId();
+    const sentAt = clock.now();
+    this.#busyCount += 1;
+    try {
+      const { seq, reservedMs } = await calls.one(target, reserveOp(id, given !== undefined), others);
+      const leftMs = (reservedMs ?? this.#plainLastsMs(target)) - longestMs(sentAt, clock.now());
+      return { seq, id, lastsMs: Math.max(0, Math.floor(leftMs)) };
+    } catch (error) {
+      // Another attempt may be storing a record under an id that the caller supplied.
+      if (given === undefined && !isDefinite(error)) void this.#cancelOne(id, claimOf(target));
+      throw error;
+    } finally {
+      this.#leave(1);
+    }
+  }
+
+  /** Calls `onIdle` as soon as no write is running, which may be at once, and at the latest after CLOSE_GRACE_MS. */
+  drain(onIdle: () => void): void {
+    if (this.#busyCount === 0) return onIdle();
+    this.#onIdle = () => {
+      this.#onIdle = undefined;
+      cancelTimer();
+      onIdle();
+    };
+    const cancelTimer = this.#options.clock.after(CLOSE_GRACE_MS, this.#onIdle);
+  }
+
+  /** Returns a claim for each distinct counter, and a function that lists their numbers in the order of `targets`. */
+  #admit(targets: readonly Target[]): { readonly claims: Claim[]; readonly seqs: () => bigint[] } {
+    // Counters are merged by uid or key, never by slot: only the owner's hash decides which keys share one.
+    const claims = new Map(targets.map((target) => [target, claimOf(target)]));
+    // The client's limit of calls must neither admit half of the reserves nor refuse the settles.
+    if (this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX)
+      throw busyError(`a client writes at most ${SET_CALLS_IN_FLIGHT_MAX} counters at once, and this one is writing ${this.#busyCount}`);
+    return { claims: [...claims.values()], seqs: () => targets.map((target) => claims.get(target)?.seq ?? 0n) };
+  }
+
+  /** Resolves once a record is in time under the number of each claim. `store` reads the numbers from the claims. */
+  async #run(claims: readonly Claim[], store: (signal: AbortSignal) => unknown, options: UidCallOptions | undefined): Promise<void> {
+    let late = claims;
+    this.#busyCount += claims.length;
+    try {
+      for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
+        const isCommitted = count > 0;
+        const beginning = this.#beginRound(late, options);
+        const round = await (isCommitted ? beginning.catch((error: unknown) => Promise.reject(lateRecordError(late, error))) : beginning);
+        const deadline = this.#beginStoring(round.askedAt.monoMs + leastMsOf(late), options?.signal);
+        try {
+          await store(deadline.signal);
+        } catch (error) {
+          // Any other error leaves the reservations open, because the records may still be committed.
+          if (!RolledBack.is(error)) throw error;
+          await this.#cancel(round);
+          throw isCommitted ? lateRecordError(late, error.cause) : error.cause;
+        } finally {
+          this.#storingCount -= 1;
+          deadline.leave();
+        }
+        late = await this.#settleAll(round, options);
+        if (late.length === 0) return;
+      }
+    } finally {
+      this.#leave(claims.length);
+    }
+    const advice = "store it faster, or use 'seqctl lease set --write-timeout'";
+    throw new SeqError('TIMEOUT', `a record of ${showClaims(late)} was late ${WRITE_ROUNDS_MAX} times, so readers may miss it: ${advice}`);
+  }
+
+  /** Resolves once every claim has a number with time left. It cancels all other numbers that it asks for. */
+  async #beginRound(claims: readonly Claim[], options: UidCallOptions | undefined): Promise<Round> {
+    const { clock, closing } = this.#options;
+    for (let count = 0; count < WRITE_ROUNDS_MAX; count++) {
+      const round = { id: this.#newId(), askedAt: clock.now(), claims, isCancelled: false };
+      try {
+        await this.#reserveAll(round, options);
+        if (closing.aborted || options?.signal?.aborted) throw closing.aborted ? closedError() : abortedError(options?.signal);
+      } catch (error) {
+        void this.#cancel(round);
+        throw error;
+      }
+      if (!round.isCancelled && round.askedAt.monoMs + leastMsOf(claims) > clock.nowMs()) return round;
+      void this.#cancel(round);
+    }
+    throw new SeqError('TIMEOUT', `the numbers of ${showClaims(claims)} arrived too late to store a record, ${WRITE_ROUNDS_MAX} times`);
+  }
+
+  /**
+   * Resolves once every claim has a number, and rejects with the first error. If half of the time passes first, it cancels
+   * the round and goes on waiting, so that one dead owner does not stall the readers of the other counters.
+   */
+  #reserveAll(round: Round, options: UidCallOptions | undefined): Promise<void> {
+    const { calls, clock } = this.#options;
+    const op = reserveOp(round.id, false);
+    let waitingCount = round.claims.length;
+    let cancelTimer: (() => void) | undefined;
+    return new Promise((resolve, reject) => {
+      for (const claim of round.claims) {
+        const onGrant = ({ seq, reservedMs }: Grant): void => {
+          claim.seq = seq;
+          claim.lastsMs = reservedMs ?? this.#plainLastsMs(claim.target);
+          claim.mayBeHeld = reservedMs !== undefined;
+          // The first cancel may have reached another owner, or one of release 0.2.0, which does not remember it.
+          if (round.isCancelled) void this.#cancelOne(round.id, claim);
+          else if (waitingCount > 1)
+            cancelTimer ??= clock.after(Math.max(0, round.askedAt.monoMs + claim.lastsMs / 2 - clock.nowMs()), () => void this.#cancel(round));
+          if (--waitingCount > 0) return;
+          cancelTimer?.();
+          resolve();
+        };
+        const onError = (error: unknown): void => {
+          if (isDefinite(error)) claim.mayBeHeld = false;
+          round.isCancelled = true;
+          cancelTimer?.();
+          reject(error);
+        };
+        claim.seq = undefined;
+        claim.mayBeHeld = true;
+        calls.one(claim.target, op, options).then(onGrant, onError);
+      }
+    });
+  }
+
+  #beginStoring(atMs: number, signal: AbortSignal | undefined): StoreDeadline {
+    this.#storingCount += 1;
+    if (this.#newestDeadline?.tryJoin(atMs, signal) !== true) this.#newestDeadline = new StoreDeadline(atMs, signal, this.#options);
+    return this.#newestDeadline;
+  }
+
+  /** Returns the claims whose records were late. The caller's signal is ignored, because the records are committed. */
+  async #settleAll({ id, askedAt, claims }: Round, options: CallOptions | undefined): Promise<Claim[]> {
+    const tookMs = longestMs(askedAt, this.#options.clock.now());
+    const others = options?.signal === undefined ? options : { ...optional('timeoutMs', options.timeoutMs), ...optional('strict', options.strict) };
+    const verdicts = claims.map(({ target, seq, mayBeHeld }) => (mayBeHeld ? this.#end(target, settleOp({ id, seq }), others) : 'unknown'));
+    const late: Claim[] = [];
+    for (const [at, claim] of claims.entries()) {
+      const outcome = await verdicts[at];
+      const isInTime = outcome === 'unknown' ? tookMs < claim.lastsMs : outcome === 'inTime';
+      if (!isInTime) late.push(claim);
+    }
+    return late;
+  }
+
+  /** Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be stored under them afterwards. */
+  #cancel(round: Round): Promise<unknown> {
+    round.isCancelled = true;
+    return Promise.all(round.claims.map((claim) => this.#cancelOne(round.id, claim)));
+  }
+
+  async #cancelOne(id: string, claim: Claim): Promise<void> {
+    if (!claim.mayBeHeld) return;
+    claim.mayBeHeld = false;
+    this.#busyCount += 1;
+    await this.#end(claim.target, settleOp({ id, seq: claim.seq, cancel: true }), { timeoutMs: CANCEL_TIMEOUT_MS });
+    this.#leave(1);
+  }
+
+  /** Sends a settle or a cancel, also while the client is closing. If that fails, the reservation expires by itself. */
+  #end(target: Target, op: FrameOp<SettleOutcome>, options: CallOptions | undefined): Promise<SettleOutcome> {
+    const { calls, closingCalls, closing } = this.#options;
+    const wasClosing = closing.aborted;
+    return (wasClosing ? closingCalls : calls).one(target, op, options).catch((error: unknown) => {
+      if (!(error instanceof SeqError)) throw error;
+      return closing.aborted && !wasClosing ? this.#end(target, op, options) : 'unknown';
+    });
+  }
+
+  #leave(counterCount: number): void {
+    this.#busyCount -= counterCount;
+    if (this.#busyCount === 0) this.#onIdle?.();
+  }
+
+  /** Returns 96 random bits and a small count. New random bits for each id would dominate the cost of a write. */
+  #newId(): string {
+    const count = this.#idCount++ % IDS_PER_PREFIX;
+    if (count === 0) this.#idPrefix = Buffer.from(this.#options.random.id128(), 'hex').toString('base64url', 4);
+    return `${this.#idPrefix}${count}`;
+  }
+
+  /**
+   * Returns the time for a number that is not reserved. Its server knows only the default write timeout. A longer one
+   * in the table may have been committed after readers began to wait for this number.
+   */
+  #plainLastsMs(target: Target): number {
+    return Math.min(DEFAULT_WRITE_TIMEOUT_MS, writeTimeoutMsOf(this.#options.termsOf(target)));
+  }
+}
+
+function claimOf(target: Target): Claim {
+  return { target, seq: undefined, lastsMs: 0, mayBeHeld: true };
+}
+
+function leastMsOf(claims: readonly Claim[]): number {
+  return claims.reduce((leastMs, { lastsMs }) => Math.min(leastMs, lastsMs), Number.POSITIVE_INFINITY);
+}
+
+function isDefinite(error: unknown): boolean {
+  return error instanceof SeqError && error.definite;
+}
+
+/** The error for a failed round after one that committed. Its `cause` alone would say that nothing is stored. */
+function lateRecordError(late: readonly Claim[], cause: unknown): SeqError {
+  const message = `a record of ${showClaims(late)} IS committed, but so late that readers may miss it, and storing it again failed: ${messageOf(cause)}`;
+  return cause instanceof SeqError ? cause.with({ message, definite: false }) : new SeqError('TIMEOUT', message, { cause });
+}
+
+function showClaims([first, ...others]: readonly Claim[]): string {
+  return `${first && showTarget(first.target)}${others.length === 0 ? '' : ` and of ${others.length} more counters`}`;
+}
+
+/**
+ * The AbortSignal and the timer for storing a record. They cost more than the rest of a write, so concurrent writes
+ * with nearly the same deadline share them. The signal is a courtesy: it never decides whether a record was late.
+ */
+class StoreDeadline {
+  readonly signal: AbortSignal;
+  readonly #atMs: number;
+  readonly #callerSignal: AbortSignal | undefined;
+  readonly #cancelTimer: () => void;
+  readonly #detach: () => void;
+  #joinedCount = 1;
+  #leftCount = 0;
+
+  constructor(atMs: number, callerSignal: AbortSignal | undefined, { clock, closing }: WriterOptions) {
+    const controller = new AbortController();
+    this.signal = controller.signal;
+    setMaxListeners(0, this.signal);
+    // Half of the slack admits writes whose deadline is slightly earlier than this one.
+    this.#atMs = atMs - DEADLINE_SLACK_MS / 2;
+    this.#callerSignal = callerSignal;
+    this.#cancelTimer = clock.after(Math.max(0, Math.floor(this.#atMs - clock.nowMs())), () =>
+      controller.abort(new SeqError('TIMEOUT', 'the record was not stored within the write timeout')),
+    );
+    const abort = (): void => {
+      this.#cancelTimer();
+      controller.abort(closing.aborted ? closing.reason : callerSignal?.reason);
+    };
+    this.#detach = onAbort([closing, callerSignal], abort);
+    if (closing.aborted || callerSignal?.aborted) abort();
+  }
+
+  tryJoin(atMs: number, callerSignal: AbortSignal | undefined): boolean {
+    const isOpen = this.#leftCount < this.#joinedCount && this.#joinedCount < DEADLINE_SHARERS_MAX;
+    if (!isOpen || callerSignal !== this.#callerSignal || atMs < this.#atMs || atMs > this.#atMs + DEADLINE_SLACK_MS) return false;
+    this.#joinedCount += 1;
+    return true;
+  }
+
+  leave(): void {
+    if (++this.#leftCount < this.#joinedCount) return;
+    this.#cancelTimer();
+    this.#detach();
+  }
+}

@@ -1,0 +1,291 @@
+import { expect } from 'chai';
+import { sleep } from '../../../src/base/clock.js';
+import { SeqError } from '../../../src/base/errors.js';
+import { type CallOptions, RolledBack, type SeqClient, type StoreRecords } from '../../../src/client/client.js';
+import { CLOSE_GRACE_MS } from '../../../src/client/writer.js';
+import { makeKeySlots } from '../../../src/model/keys.js';
+import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
+import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { errorToDetail } from '../../../src/rpc/status.js';
+import { expectIdle } from '../idle.js';
+import { type Result, ScriptedCluster, type SeenOp } from './scripted-cluster.js';
+import { tableOf } from './tables.js';
+
+/** Uids 1 and 2 belong to one owner, and this one to another. */
+const FAR = 101;
+
+describe('client/writer', () => {
+  let cluster: ScriptedCluster;
+  let client: SeqClient;
+  let stored: bigint[][];
+  /** Replaces the usual answer to an operation, which it gets as text. */
+  let override: (op: string) => Result | 'lost' | undefined;
+
+  const reserved = (seq: bigint, durationMs = 2_000): Result => ({ seq, kind: RESULT_KIND.reserved, durationMs });
+  const late = (seq: bigint): Result => ({ seq, kind: RESULT_KIND.late });
+  const refusal = { seq: 0n, error: errorToDetail(new SeqError('OUT_OF_RANGE', 'no more numbers'), undefined) };
+  const sent = (): string[] => cluster.ops.map(textOf);
+  const sentOf = (verb: string): string[] => sent().filter((op) => op.startsWith(verb));
+
+  function writeMany(uids: readonly number[], store: StoreRecords = () => undefined, options?: CallOptions): Promise<bigint[]> {
+    const counters = uids.map((uid) => client.uid(uid));
+    return client.writeMany(counters, (seqs, signal) => (stored.push(seqs), store(seqs, signal)), options);
+  }
+
+  beforeEach(async () => {
+    cluster = new ScriptedCluster();
+    ({ client } = cluster);
+    stored = [];
+    override = () => undefined;
+    const table = tableOf(1, ['a:1', 'b:1']);
+    cluster.table = { ...table, keySlots: makeKeySlots(1, new Uint8Array(16)), runs: [...table.runs, table.runs[0]!] };
+    let lastSeq = 0n;
+    cluster.answer = (op) => {
+      const { kind, frame, at } = op;
+      return override(textOf(op)) ?? (kind === OP_KIND.settle ? { seq: frame.settleSeqs[at] ?? 0n, kind: RESULT_KIND.inTime } : reserved(++lastSeq));
+    };
+    // With a table, calls are sent in the order in which they are made.
+    cluster.script = [{ seq: 0n }];
+    await cluster.after(client.current(0));
+    cluster.ops.length = 0;
+  });
+
+  afterEach(() => expectIdle(client, cluster.clock));
+
+  describe('writeMany', () => {
+    it('reserves, stores once and settles, in two frames to each owner', async () => {
+      expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 2n, 3n]);
+      expect(stored).to.deep.equal([[1n, 2n, 3n]]);
+      expect(sent()).to.deep.equal(['reserve 1', 'reserve 2', 'reserve 101', 'settle 1 #1', 'settle 2 #2', 'settle 101 #3']);
+      expect(new Set(cluster.ops.map(({ frame }) => frame)).size).to.equal(4);
+    });
+
+    it('gives one number to a counter that is listed twice, and two to keys that share a slot', async () => {
+      const counters = [client.uid(1), client.key('1'), client.key('b'), client.uid('1'), client.key('b')];
+      expect(await cluster.after(client.writeMany(counters, () => undefined))).to.deep.equal([1n, 2n, 3n, 1n, 3n]);
+      expect(sentOf('reserve')).to.have.length(3);
+    });
+
+    it('stores again with new numbers for the late counters only', async () => {
+      override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
+      expect(await cluster.after(writeMany([1, 2, FAR]))).to.deep.equal([1n, 4n, 3n]);
+      expect(stored.map(String)).to.deep.equal(['1,2,3', '1,4,3']);
+      expect(sent().slice(6)).to.deep.equal(['reserve 2', 'settle 2 #4']);
+      expect(cluster.ops[6]!.id).not.to.equal(cluster.ops[1]!.id);
+    });
+
+    it('judges each counter by its own time if no owner knows the reservations', async () => {
+      const unknown = { seq: 0n, kind: RESULT_KIND.unknown };
+      cluster.script = [reserved(1n, 3_000), reserved(2n, 1_000), unknown, unknown, reserved(3n)];
+      const store = () => sleep(cluster.clock, stored.length === 1 ? 1_500 : 0);
+      expect(await cluster.after(writeMany([1, 2], store), 2_000)).to.deep.equal([1n, 3n]);
+    });
+
+    it('stores nothing if one number has no time left', async () => {
+      cluster.script = [reserved(5n), reserved(6n, 0), late(5n), late(6n), reserved(7n), reserved(8n)];
+      await cluster.after(writeMany([1, 2]));
+      expect(stored).to.deep.equal([[7n, 8n]]);
+      expect(sentOf('cancel')).to.deep.equal(['cancel 1 #5', 'cancel 2 #6']);
+    });
+
+    it('cancels all numbers as soon as one reserve fails, unanswered ones too', async () => {
+      override = (op) => ({ 'reserve 2': refusal, 'reserve 101': 'lost' as const })[op];
+      expect(await cluster.after(writeMany([1, 2, FAR]))).to.include({ code: 'OUT_OF_RANGE' });
+      expect([stored, sentOf('cancel')]).to.deep.equal([[], ['cancel 1 #1', 'cancel 101']]);
+    });
+
+    it('frees the healthy counters at half time, and starts over once the slow owner answers', async () => {
+      let isDown = true;
+      override = (op) => (isDown && op.includes('101') ? 'lost' : undefined);
+      cluster.script = [reserved(7n, 1_800)];
+      const call = writeMany([1, FAR]);
+      await cluster.after(call, 899);
+      expect(sentOf('cancel')).to.deep.equal([]);
+      isDown = false;
+      await cluster.after(call, 1);
+      expect(sentOf('cancel')).to.deep.equal(['cancel 1 #7', 'cancel 101']);
+      override = (op) => (op === 'reserve 1' ? reserved(8n) : undefined);
+      expect(await cluster.after(call, 3_000)).to.deep.equal([8n, 2n]);
+      expect([stored, sentOf('cancel').at(-1)]).to.deep.equal([[[8n, 2n]], 'cancel 101 #1']);
+    });
+
+    it('keeps the frames of 1,000 counters within what a server of release 0.2.0 accepts', async () => {
+      const uids = Array.from({ length: 1_000 }, (_, at) => at % 100);
+      const id = 'x'.repeat(29);
+      const calls = uids.map((uid) => client.uid(uid).settle(id, { seq: 1n, cancel: true }));
+      // Floors make a frame as large as it gets.
+      calls.push(...uids.map((uid) => client.uid(uid).settle(id, { seq: 1n, cancel: true })));
+      cluster.script = uids.slice(0, 100).map(() => ({ seq: 1n }));
+      await cluster.after(Promise.all(calls));
+      const sizes = [...new Set(cluster.ops.map(({ frame }) => frame))].map((frame) => OpsFrame.encode(frame).finish().length);
+      expect(Math.max(...sizes)).to.be.within(40_000, 65_536 - 12 * 1_024);
+    });
+
+    it('refuses a write as a whole if the limit of calls could refuse its settles', async () => {
+      const counters = Array.from({ length: 1_000 }, (_, at) => client.key(String(at)));
+      override = () => 'lost';
+      const calls = Array.from({ length: 21 }, () => client.writeMany(counters, () => undefined).catch((error: unknown) => error));
+      expect(await cluster.after(calls[20]!))
+        .to.include({ code: 'RESOURCE_EXHAUSTED' })
+        .and.have.property('message')
+        .that.includes('counters at once');
+      void client.close();
+    });
+
+    it('offers its first step alone, with the least time that is left', async () => {
+      cluster.script = [reserved(5n, 3_000), reserved(6n, 1_000)];
+      const reservations = await cluster.after(client.reserveMany([client.uid(1), client.uid(FAR), client.uid(1)]));
+      expect(reservations).to.deep.equal({ id: cluster.ops[0]!.id, seqs: [5n, 6n, 5n], lastsMs: 1_000 });
+    });
+
+    it('gives up on numbers that never have time left', async () => {
+      override = (op) => (op.startsWith('reserve') ? reserved(BigInt(cluster.ops.length), 0) : undefined);
+      expect([await cluster.after(writeMany([1]).catch((error: SeqError) => error.code)), stored]).to.deep.equal(['TIMEOUT', []]);
+    });
+
+    it('refuses invalid arguments without sending anything', async () => {
+      const [one, store] = [[client.uid(1)], () => undefined];
+      const calls = [
+        ...[[], Array.from({ length: 1_001 }, () => client.uid(1)), [1], [undefined], client.uid(1), undefined].map((counters) =>
+          client.writeMany(counters as never, store),
+        ),
+        client.writeMany(one, undefined as never),
+        ...[{ floor: 1n }, { timeoutMs: 0 }, null].map((options) => client.writeMany(one, store, options as never)),
+        client.uid(1).settle('a', { cancel: 'yes' as never }),
+      ].map((call) => call.catch((error: unknown) => error));
+      for (const error of await Promise.all(calls)) expect(error).to.include({ code: 'INVALID_ARGUMENT' });
+      expect(sent()).to.deep.equal([]);
+    });
+  });
+
+  describe('a rollback', () => {
+    const cause = new Error('violates a check constraint');
+    const rollBack = () => Promise.reject(new RolledBack(cause));
+
+    it('frees the numbers after a rollback, and rejects with the cause', async () => {
+      expect(await cluster.after(writeMany([1, FAR], rollBack))).to.equal(cause);
+      expect(await cluster.after(client.uid(2).write(rollBack))).to.equal(cause);
+      expect(sentOf('cancel')).to.deep.equal(['cancel 1 #1', 'cancel 101 #2', 'cancel 2 #3']);
+    });
+
+    it('rejects with the cause although the cancel fails', async () => {
+      override = (op) => (op.startsWith('cancel') ? 'lost' : undefined);
+      expect(await cluster.after(writeMany([1], rollBack), 5_000)).to.equal(cause);
+    });
+
+    it('is recognised from another copy of the package', async () => {
+      const path = '../../../src/client/errors.js?copy';
+      const copy = (await import(path)) as { RolledBack: typeof RolledBack };
+      expect(copy.RolledBack).not.to.equal(RolledBack);
+      expect(await cluster.after(writeMany([1], () => Promise.reject(new copy.RolledBack(cause))))).to.equal(cause);
+    });
+
+    it("is not confused with an application's own error of the same name", async () => {
+      const error = Object.assign(new Error('maybe'), { name: 'RolledBack' });
+      expect(await cluster.after(writeMany([1], () => Promise.reject(error)))).to.equal(error);
+      expect(sent()).to.deep.equal(['reserve 1']);
+    });
+
+    it('says that a late record is committed if the next round is rolled back', async () => {
+      override = (op) => (op === 'settle 2 #2' ? late(2n) : undefined);
+      const error = await cluster.after(writeMany([1, 2], () => stored.length > 1 && rollBack()));
+      expect(error).to.include({ code: 'TIMEOUT', definite: false, cause });
+      expect(error).to.have.property('message').that.includes('uid 2 IS committed');
+      expect(sentOf('cancel')).to.deep.equal(['cancel 2 #3']);
+    });
+
+    it('says that a late record is committed if the next round cannot begin', async () => {
+      cluster.script = [reserved(1n), late(1n), refusal];
+      expect(await cluster.after(writeMany([1]))).to.include({ code: 'OUT_OF_RANGE', definite: false });
+    });
+  });
+
+  describe("the caller's signal", () => {
+    let controller: AbortController;
+    beforeEach(() => void (controller = new AbortController()));
+
+    it('cancels an unanswered reserve', async () => {
+      cluster.script = ['lost'];
+      const call = writeMany([1], undefined, { signal: controller.signal });
+      await cluster.after(call, 10);
+      controller.abort();
+      expect(await cluster.after(call)).to.include({ code: 'ABORTED' });
+      expect([stored, sent()]).to.deep.equal([[], ['reserve 1', 'cancel 1']]);
+    });
+
+    it('keeps the number while store runs, and settles it after the commit', async () => {
+      const store: StoreRecords = async (_seqs, signal) => {
+        controller.abort('gone');
+        expect(signal.reason).to.equal('gone');
+        await sleep(cluster.clock, 100);
+      };
+      expect(await cluster.after(writeMany([1], store, { signal: controller.signal }), 100)).to.deep.equal([1n]);
+      expect(sent()).to.deep.equal(['reserve 1', 'settle 1 #1']);
+    });
+
+    it('cancels the reserve() of a new id, but never cancels an id that the caller supplied', async () => {
+      override = (op) => (op.startsWith('reserve') ? 'lost' : undefined);
+      const { signal } = controller;
+      const calls = Promise.allSettled([client.uid(1).reserve({ signal }), client.uid(2).reserve({ id: 'job', signal })]);
+      await cluster.after(calls, 10);
+      controller.abort();
+      await cluster.after(calls);
+      expect(sentOf('cancel')).to.deep.equal(['cancel 1']);
+    });
+  });
+
+  describe('close', () => {
+    it('rejects other calls at once, and settles a store that ends within the grace', async () => {
+      const write = writeMany([1, FAR], () => sleep(cluster.clock, 1_000));
+      await cluster.after(write);
+      cluster.script = ['lost'];
+      const other = client.next(2);
+      await cluster.after(other);
+      const closed = client.close();
+      expect(await cluster.after(other)).to.include({ code: 'CLOSED' });
+      expect(await cluster.after(writeMany([2]))).to.include({ code: 'CLOSED' });
+      expect(await cluster.after(Promise.race([closed, client.close()]), 999)).to.equal('pending');
+      expect([await cluster.after(closed, 1), await write]).to.deep.equal([undefined, [1n, 2n]]);
+      expect(sent().slice(3)).to.deep.equal(['settle 1 #1', 'settle 101 #2']);
+    });
+
+    it('frees the number of a store that rolls back on its signal', async () => {
+      const write = writeMany([1], (_seqs, signal) => sleep(cluster.clock, 1_000, signal).then(() => Promise.reject(new RolledBack(signal.reason))));
+      await cluster.after(write);
+      expect(await cluster.after(client.close())).to.equal(undefined);
+      expect(await cluster.after(write)).to.include({ code: 'CLOSED' });
+      expect(sentOf('cancel')).to.deep.equal(['cancel 1 #1']);
+    });
+
+    it('cancels a reserve that it interrupts', async () => {
+      cluster.script = ['lost'];
+      const write = writeMany([1]);
+      await cluster.after(write);
+      await cluster.after(client.close());
+      expect(await cluster.after(write)).to.include({ code: 'CLOSED' });
+      expect(sent()).to.deep.equal(['reserve 1', 'cancel 1']);
+    });
+
+    it('repeats a settle that it interrupts', async () => {
+      cluster.script = [reserved(1n), 'lost'];
+      await cluster.after(writeMany([1]));
+      await cluster.after(client.close());
+      expect(sent()).to.deep.equal(['reserve 1', 'settle 1 #1', 'settle 1 #1']);
+    });
+
+    it('stops waiting after the grace, and sends nothing for a store that ends later', async () => {
+      cluster.script = [reserved(1n, 10_000)];
+      const write = writeMany([1], () => sleep(cluster.clock, CLOSE_GRACE_MS + 1_000));
+      await cluster.after(write);
+      const closed = client.close();
+      expect([await cluster.after(closed, CLOSE_GRACE_MS - 1), await cluster.after(closed, 1)]).to.deep.equal(['pending', undefined]);
+      expect([await cluster.after(write, 1_000), sent()]).to.deep.equal([[1n], ['reserve 1']]);
+    });
+  });
+});
+
+/** Such as `settle 2 #7` for the number 7 of uid 2. */
+function textOf({ kind, frame, at }: SeenOp): string {
+  const verb = kind === OP_KIND.settle ? (frame.cancels[at] ? 'cancel' : 'settle') : kind === OP_KIND.reserve ? 'reserve' : 'plain';
+  return `${verb} ${frame.uids[at] ?? 'key'}${frame.settleSeqs[at] ? ` #${frame.settleSeqs[at]}` : ''}`;
+}
