@@ -63,8 +63,8 @@ limits:
   sectionLiftPerSecond: 2147483648
 
 # Runs several AllocSvr processes under one supervisor, typically one per core: 1 to 64. They are named alloc-1-1,
-# alloc-1-2 and so on. They use consecutive ports starting at those of `listen`, `advertise`, `adminListen` and
-# `httpListen`, and separate directories under `dataDir`. The supervisor reports a worker's crash, so its sections move
+# alloc-1-2 and so on. They use consecutive ports starting at those of `listen`, `advertise` and the other listen
+# addresses, and separate directories under `dataDir`. The supervisor reports a worker's crash, so its sections move
 # immediately. Default: this process is the AllocSvr.
 # workers: 4
 
@@ -76,6 +76,10 @@ limits:
 # The listen address of the HTTP/JSON gateway, which serves every uid. Default: no gateway. It accepts the same
 # certificates and tokens as `listen` and rejects requests from web pages. OPERATIONS.md describes its endpoints.
 # httpListen: 127.0.0.1:7093
+
+# The listen address for Redis' protocol, which serves every counter. Default: none. It accepts the same certificates
+# and tokens as `listen`.
+# redisListen: 127.0.0.1:7094
 
 # Allows ports without TLS to be reachable from other machines. Without this or `tls`, a node starts only if it listens
 # on loopback. Keep such ports on a network that only your services can reach. Default false.

@@ -11,6 +11,10 @@ export const GATEWAY_PORTS = {
     description:
       'The listen address of the HTTP/JSON gateway, which serves every uid. With `tls` it accepts the same callers as `listen`. If omitted, there is no gateway.',
   },
+  redisListen: {
+    isOptional: true,
+    description: "The listen address for Redis' protocol, which serves every counter. With `tls` it accepts the same callers as `listen`.",
+  },
 } as const;
 
 /** Every port of each role, by its config key. The schema, the check for TLS and the ports of workers follow from this table. */

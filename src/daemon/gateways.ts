@@ -2,6 +2,7 @@ import { EventThrottle } from '../base/observer.js';
 import { SeqClient, type SeqClientOptions } from '../client/client.js';
 import type { GATEWAY_PORTS } from '../config/ports.js';
 import type { Backend, Gateway } from '../gateway/backend.js';
+import { RedisGateway } from '../gateway/redis/server.js';
 import { HttpGateway } from '../gateway/server.js';
 import { withoutQuota } from '../rpc/transport.js';
 import type { ProcessContext, Running } from './process.js';
@@ -29,6 +30,11 @@ const OPENERS: Readonly<Record<GatewayKey, (address: string, host: GatewayHost) 
     const observe = telemetry?.observeGateway ?? (() => undefined);
     const gateway = await HttpGateway.start({ address, clock, observe, security: security.callers, onBug: fail });
     telemetry?.watchGateway(gateway);
+    return gateway;
+  },
+  redisListen: async (address, { context: { clock, random, fail }, security, telemetry }) => {
+    const gateway = await RedisGateway.start({ address, clock, random, security: security.callers, onBug: fail });
+    telemetry?.watchRedis(gateway);
     return gateway;
   },
 };

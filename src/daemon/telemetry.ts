@@ -11,10 +11,12 @@ import type { StoreServer } from '../store/server.js';
 import {
   addClientMetrics,
   addGatewayMetrics,
+  addRedisMetrics,
   addRequestMetrics,
   AllocMetrics,
   type AllocReading,
   type ClientReading,
+  type RedisReading,
 } from '../telemetry/alloc-metrics.js';
 import { bit, Metrics } from '../telemetry/metrics.js';
 import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
@@ -41,6 +43,7 @@ export interface GatewayTelemetry {
   readonly observeGateway: Observer<GatewayEvent>;
   /** Attaches the HTTP gateway, if there is one. */
   watchGateway(gateway: Pick<HttpGateway, 'stats'>): void;
+  watchRedis(gateway: { readonly stats: RedisReading }): void;
   /** Attaches the gateway's internal client. */
   watchClient(client: { metrics(): ClientReading }): void;
 }
@@ -92,13 +95,18 @@ export function allocTelemetry(options: {
 /** Adds the metrics of the gateways and of their client. */
 export function gatewayTelemetry(metrics: Metrics): GatewayTelemetry {
   let gateway: Pick<HttpGateway, 'stats'> | undefined;
+  let redis: { readonly stats: RedisReading } | undefined;
   let client: { metrics(): ClientReading } | undefined;
   const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
+  addRedisMetrics(metrics, () => redis?.stats);
   addClientMetrics(metrics, () => client?.metrics());
   return {
     observeGateway,
     watchGateway: (running) => {
       gateway = running;
+    },
+    watchRedis: (running) => {
+      redis = running;
     },
     watchClient: (running) => {
       client = running;

@@ -400,6 +400,32 @@ export function addGatewayMetrics(
   };
 }
 
+/** The stats of the port for Redis' protocol. */
+export interface RedisReading extends Omit<GatewayReading, 'unreadCount'> {
+  readonly faultyCount: number;
+  readonly commandCount: number;
+  readonly failedCounts: ReadonlyMap<string, number>;
+}
+
+/** Without such a port, `read` returns `undefined` and all values are 0. */
+export function addRedisMetrics(metrics: Metrics, read: () => RedisReading | undefined): void {
+  metrics.counterOf('seqsvr_redis_commands_total', "Commands received in Redis' protocol.", () => read()?.commandCount ?? 0);
+  metrics.countersBy('seqsvr_redis_errors_total', "Commands in Redis' protocol that failed, by error code.", ['code'], () =>
+    [...(read()?.failedCounts ?? [])].map(([code, count]) => ({ labels: { code }, count })),
+  );
+  metrics.gauge('seqsvr_redis_connections_open', "Open connections in Redis' protocol.", () => read()?.openCount ?? 0);
+  metrics.countersOf(
+    'seqsvr_redis_connections_cut_total',
+    "Connections in Redis' protocol that were rejected or closed, by reason.",
+    'reason',
+    () => ({
+      refused: (read()?.refusedCount ?? 0) + (read()?.faultyCount ?? 0),
+      broken: read()?.brokenCount ?? 0,
+      late: read()?.lateCount ?? 0,
+    }),
+  );
+}
+
 function classOf(status: number): (typeof STATUS_CLASSES)[number] {
   if (status === 429) return '429';
   if (status < 400) return '2xx';

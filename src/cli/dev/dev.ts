@@ -5,12 +5,14 @@ import { type Clock, sleep, systemClock } from '../../base/clock.js';
 import { formatDuration } from '../../base/duration.js';
 import { messageOf, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
+import { SeqClient } from '../../client/client.js';
 import { requireDependencies } from '../../daemon/dependency-floors.js';
 import { EXIT } from '../../daemon/exit.js';
 import { listenForShutdown } from '../../daemon/signals.js';
 import { type ChildEvent, type ChildSpec, type NodeSpec, Supervisor } from '../../daemon/supervisor.js';
 import { packageFolder } from '../../daemon/version.js';
 import { ExitReporter } from '../../daemon/workers.js';
+import { RedisGateway } from '../../gateway/redis/server.js';
 import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
@@ -29,12 +31,13 @@ import {
   CONSOLE,
   DEFAULT_STORES,
   HTTP_PROXY,
-  gatewayListenerOf,
+  httpListenerOf,
   layOut,
   newRecord,
   parseRecord,
   type PortCandidates,
   portCandidatesOf,
+  REDIS,
 } from './layout.js';
 import { isAlive, PidFile, type ProcessIdentity } from './pid-file.js';
 import { openPlayground, type Playground } from './playground.js';
@@ -132,14 +135,18 @@ async function runCluster(
   const portsOf = (listenerOf: (alloc: string) => string): number[] =>
     supervisor.serving('alloc').map(({ spec }) => ports[listenerOf(spec.name)] ?? 0);
   backends.ports = () => portsOf((alloc) => alloc);
-  const onBug = (error: unknown): void => output.talk(`error: the console failed, which is a bug: ${messageOf(error)}`);
+  const onBug = (error: unknown): void => output.talk(`error: the console or the Redis port failed, which is a bug: ${messageOf(error)}`);
   const playground = await openPlayground({ port: ports[CONSOLE] ?? 0, endpoints: stores, geometry: record.geometry, supervisor, clock, onBug });
   const httpProxy = await TcpProxy.open({
     port: ports[HTTP_PROXY] ?? 0,
     clock,
     homePage: playground.url,
-    targets: () => portsOf((name) => gatewayListenerOf(name, 'httpListen')),
+    targets: () => portsOf(httpListenerOf),
   });
+  // It runs in this process, so that its connections outlive every node.
+  const redis = await RedisGateway.start({ address: `127.0.0.1:${ports[REDIS] ?? 0}`, clock, random: systemRandom, onBug });
+  const client = SeqClient.lazy({ endpoints: stores, onWarning: () => undefined });
+  redis.serve({ client, table: () => undefined, charge: () => undefined });
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);
   const data = watchDataDir({ clock, pidFile, logFiles: specs.flatMap(({ logFile }) => logFile ?? []) });
   try {
@@ -159,7 +166,8 @@ async function runCluster(
     return EXIT.failed;
   } finally {
     data.stop();
-    await httpProxy.close();
+    await client.close();
+    await Promise.all([httpProxy.close(), redis.stop()]);
     reports.close();
   }
 }
@@ -382,12 +390,14 @@ function readyText(state: {
     '',
     `ready: clients use 127.0.0.1:${state.grpcPort}, HTTP is at 127.0.0.1:${state.httpPort}   (supervisor: pid ${process.pid}, data and logs: ${state.dataDir})`,
     `console: ${state.consoleUrl}`,
+    `Redis clients: redis://127.0.0.1:${state.ports[REDIS]}`,
     '',
     'try, in another terminal:',
     `  ${seqctl} seq next 42`,
     `  ${seqctl} seq next --key invoice-2026`,
     `  ${seqctl} cluster status`,
     `  curl -X POST http://127.0.0.1:${state.httpPort}/v1/uids/42:next`,
+    `  redis-cli -p ${state.ports[REDIS]} INCR orders`,
     ...(victim === undefined ? [] : [`  kill -9 ${victim.pid}   # ${victim.spec.name}: ${after}`, JUMP_NOTE]),
     ...(state.grpcPort === DEFAULT_PORT ? [] : ['to leave out --endpoints:', `  export SEQSVR_ENDPOINTS=127.0.0.1:${state.grpcPort}`]),
     'Ctrl-C stops everything cleanly.',

@@ -1,6 +1,5 @@
 import { stringify } from 'yaml';
 import { SeqError, show } from '../../base/errors.js';
-import { GATEWAY_PORTS } from '../../config/ports.js';
 import type { NodeSpec } from '../../daemon/supervisor.js';
 import { DEFAULT_GEOMETRY } from '../../model/geometry.js';
 import { DEFAULT_PORT } from '../connection.js';
@@ -11,6 +10,9 @@ const HTTP_PROXY_OFFSET = 10;
 /** The listener name of the supervisor's console. */
 export const CONSOLE = 'console';
 const CONSOLE_OFFSET = 9;
+/** The listener name of the supervisor's gateway for Redis' protocol. */
+export const REDIS = 'redis';
+const REDIS_OFFSET = 8;
 /** The preferred port of the HTTP proxy when the gRPC proxy listens on DEFAULT_PORT. */
 export const DEFAULT_HTTP_PORT = DEFAULT_PORT + HTTP_PROXY_OFFSET;
 export const DEFAULT_STORES = 3;
@@ -21,7 +23,6 @@ const PORTS_TRIED_MAX = 500;
 /** The start of the kernel's ephemeral range. A client that dials such a port could connect to itself. */
 const EPHEMERAL_PORTS_FROM = 32_768;
 const HOST = '127.0.0.1';
-const GATEWAY_KEYS = Object.keys(GATEWAY_PORTS) as (keyof typeof GATEWAY_PORTS)[];
 
 /** The content of cluster.json in the data directory. */
 export interface ClusterRecord {
@@ -98,6 +99,7 @@ export function portCandidatesOf(
   const own = [
     { listener: HTTP_PROXY, offset: HTTP_PROXY_OFFSET },
     { listener: CONSOLE, offset: CONSOLE_OFFSET },
+    { listener: REDIS, offset: REDIS_OFFSET },
   ];
   return [...nodes.flatMap(listenersOf), ...own].map(({ listener, offset }) => {
     const previous = options.ports[listener];
@@ -125,7 +127,7 @@ export function configOf(
           name: node.name,
           listen,
           adminListen,
-          ...Object.fromEntries(GATEWAY_KEYS.map((key) => [key, addressOf(gatewayListenerOf(node.name, key))])),
+          httpListen: addressOf(httpListenerOf(node.name)),
           dataDir: cluster.dataDir,
           stores: stores.map(({ name }) => addressOf(name)),
         }
@@ -154,12 +156,12 @@ function nodesOf(role: NodeSpec['role'], count: number): NodeSpec[] {
   return Array.from({ length: count }, (_, index) => ({ name: `${role}-${index + 1}`, role, id: index + 1 }));
 }
 
-/** Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41, 61 and so on for gateways. */
+/** Port offsets from the gRPC proxy start at 1 for stores, 11 for peers, 21 for AllocSvrs and 41 for their HTTP ports. */
 function listenersOf(node: NodeSpec): { readonly listener: string; readonly offset: number }[] {
   if (node.role === 'alloc') {
     return [
       { listener: node.name, offset: 20 + node.id },
-      ...GATEWAY_KEYS.map((key, index) => ({ listener: gatewayListenerOf(node.name, key), offset: 40 + 20 * index + node.id })),
+      { listener: httpListenerOf(node.name), offset: 40 + node.id },
     ];
   }
   return [
@@ -168,9 +170,8 @@ function listenersOf(node: NodeSpec): { readonly listener: string; readonly offs
   ];
 }
 
-/** Returns the listener name of a gateway port of an AllocSvr, such as `alloc-1-http`. */
-export function gatewayListenerOf(alloc: string, key: keyof typeof GATEWAY_PORTS): string {
-  return `${alloc}-${key.replace('Listen', '')}`;
+export function httpListenerOf(alloc: string): string {
+  return `${alloc}-http`;
 }
 
 function peerListenerOf(node: NodeSpec): string {

@@ -87,6 +87,7 @@ describe('config', () => {
       limits: { operationsPerSecond: 0, numbersPerSecond: 0, burstMs: 1_000, ...DEFAULT_ADVANCE_LIMITS },
       dataDir: undefined,
       httpListen: undefined,
+      redisListen: undefined,
       adminListen: undefined,
       insecure: false,
       tls: undefined,
@@ -116,7 +117,7 @@ describe('config', () => {
   it('takes addresses that others can reach only when the file says by name that nothing protects them', () => {
     const open = "listen: '10.0.0.7:1'";
     for (const text of [STORE, ALLOC]) {
-      for (const key of ['listen', 'adminListen', text === STORE ? 'peerListen' : 'httpListen']) {
+      for (const key of ['listen', 'adminListen', ...(text === STORE ? ['peerListen'] : ['httpListen', 'redisListen'])]) {
         const exposed = withLine(text, `${key}: '10.0.0.7:9'`);
         expect(refusalOf(exposed))
           .to.match(new RegExp(`^x\\.yaml:\\d+: ${key}: others can reach 10.0.0.7:9`))

@@ -3,7 +3,7 @@ import { type AllocConfig, parseConfig } from '../../../src/config/config.js';
 import { workerConfig } from '../../../src/config/workers.js';
 
 const CONFIG = parseConfig(
-  'insecure: true\nrole: alloc\nname: host-1\nlisten: 0.0.0.0:7091\nadvertise: host-1:7091\nadminListen: 127.0.0.1:7990\nhttpListen: 127.0.0.1:8080\ndataDir: /var/lib/seqsvr\nworkers: 3\nstores: [s:1]\n',
+  'insecure: true\nrole: alloc\nname: host-1\nlisten: 0.0.0.0:7091\nadvertise: host-1:7091\nadminListen: 127.0.0.1:7990\nhttpListen: 127.0.0.1:8080\nredisListen: 127.0.0.1:6400\ndataDir: /var/lib/seqsvr\nworkers: 3\nstores: [s:1]\n',
   'a.yaml',
 ) as AllocConfig;
 
@@ -15,6 +15,7 @@ describe('the workers of a host', () => {
       advertise: 'host-1:7093',
       adminListen: '127.0.0.1:7992',
       httpListen: '127.0.0.1:8082',
+      redisListen: '127.0.0.1:6402',
       dataDir: '/var/lib/seqsvr/host-1-3',
       workers: undefined,
     });

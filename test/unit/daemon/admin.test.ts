@@ -336,6 +336,7 @@ function allocConfig(store: string): AllocConfig {
     stores: [store],
     dataDir: undefined,
     httpListen: local,
+    redisListen: undefined,
     workers: undefined,
     renewEveryMs: 100,
     raiseAheadMs: 60_000,

@@ -20,12 +20,13 @@ describe('dev layout', () => {
       ['alloc-1-http', 7111, 7170, 7171, 0],
       ['http', 7080, 7170, 7171, 0],
       ['console', 7079, 7170, 7171, 0],
+      ['redis', 7078, 7170, 7171, 0],
     ]);
   });
 
   it('gives no two listeners the same usual port, at the largest sizes', () => {
     const usual = portCandidatesOf(layOut({ stores: 5, allocs: 16 }), { ports: {}, basePort: 7070 }).map(({ candidates }) => candidates[0]);
-    expect(new Set(usual).size).to.equal(5 + 5 + 16 + 16 + 2);
+    expect(new Set(usual).size).to.equal(5 + 5 + 16 + 16 + 3);
     expect(usual).not.to.include(7070);
   });
 
