@@ -3,11 +3,11 @@ import { messageOf, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import { FairQueue } from '../base/scheduler.js';
 import type { Assignment, Draining, StoreCall } from '../store/client/client.js';
-import type { SealedCounters } from './counters/counters.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 import type { AllocEvent } from './events.js';
 import type { HandoffCoordinator, SavedCounters } from './handoff/handoff.js';
+import type { SealedSection } from './handoff/holds.js';
 import { WORK_PER_TURN } from './handoff/limits.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { RoutingState } from './routing-state.js';
@@ -137,7 +137,7 @@ export class Drain {
   }
 
   /** Syncs the counters BEFORE the release commits their digest. Returns false if they could not be saved. */
-  async #save(sealed: readonly SealedCounters[]): Promise<boolean> {
+  async #save(sealed: readonly SealedSection[]): Promise<boolean> {
     const { saved, observe, clusterId } = this.#options;
     const cluster = clusterId();
     if (sealed.length === 0 || cluster === undefined) return true;

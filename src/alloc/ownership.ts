@@ -21,6 +21,7 @@ import { SectionAllocator } from './counters/section-allocator.js';
 import { Drain } from './drain.js';
 import type { AllocEvent } from './events.js';
 import { HandoffCoordinator, type SavedCounters } from './handoff/handoff.js';
+import { withHolds } from './handoff/holds.js';
 import type { PullCounters } from './handoff/receiver.js';
 import { type ReleaseBatch, Releaser } from './handoff/releaser.js';
 import { LeaseKeeper } from './lease/lease-keeper.js';
@@ -253,7 +254,7 @@ export class Ownership {
   /** Seals synchronously. The epoch never serves again, whatever the outcome of the release. */
   #seal(allocator: SectionAllocator, { handsOff }: { readonly handsOff: boolean }): void {
     allocator.seal({ handsOff });
-    if (handsOff) this.handoffs.sender.keep(allocator.sealedCounters());
+    if (handsOff) this.handoffs.sender.keep(withHolds(allocator.sealedCounters(), this.stability.holdsOf(allocator, this.#clock.now())));
   }
 
   #releaseRefused(assignment: Assignment, { sealed, idle }: ReleaseBatch): void {
@@ -356,6 +357,7 @@ export class Ownership {
       uidCountOf: (section) => counterCountOf(this.#layout, section),
       isKeySection: (section) => this.#isKeySection(section),
       seal: (allocators) => this.#sealAndRelease(allocators, { handsOff: true }),
+      installHolds: (allocator, holds) => this.stability.install(allocator, holds, clock.now()),
       waitForReleases: () => this.#releaser.room(),
     });
   }
@@ -376,6 +378,7 @@ export class Ownership {
       load: (call) => store.load(this.#caller, call),
       onReleased: () => this.lease.renewNow(),
       onRefused: (assignment, refused) => this.#releaseRefused(assignment, refused),
+      isPastGrant: (range) => this.stability.timeline.isPastGrant(range),
       isGivenUp: (range) => this.sections.holdsGivenUp(range),
     });
   }

@@ -18,6 +18,9 @@ export const KEYS_LEVEL = 2;
 /** A cluster that is founded at this cluster level or above gets a founding id. */
 export const FOUNDING_LEVEL = 3;
 
+/** The cluster level from which a release may mark sections as quiet. */
+export const QUIET_LEVEL = 3;
+
 /** The data is intact but requires a newer release. This must never be treated as corruption. */
 export class UnknownLevelError extends SeqError {
   constructor(level: number, what: string) {

@@ -49,6 +49,8 @@ export interface WindowRange {
   readonly leaving: boolean;
   /** The successor, if the sections are leaving. */
   readonly next?: AllocId;
+  /** The previous epoch had no counters and released the sections when every earlier number was stable. */
+  readonly isQuiet?: boolean;
   /** The counters that the previous epoch handed off, if any. */
   readonly handoff?: Handoff & {
     /** `host:port` of `from`, if it is still known. */

@@ -774,8 +774,8 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('owner-fast-path-unstamped', {
     rule: 'a plain number is open for the write timeout',
     file: 'alloc/api/frame.ts',
-    from: '& STAMP_MASK] = bucket;',
-    to: '& STAMP_MASK] |= 0;',
+    from: 'if (counts?.low(index) !== 0) stability.stamp(',
+    to: 'if (false) stability.stamp(',
     test: ['alloc/api/readers.test.ts', 'by a next on the fast path'],
   }),
   mutant('owner-next-unstamped', {
@@ -883,18 +883,11 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     to: ';',
     test: ['alloc/api/readers.test.ts', 'leaves no mark'],
   }),
-  mutant('owner-forgets-without-hold', {
-    rule: 'a counter whose reservations are forgotten is held',
-    file: 'alloc/readers/stability.ts',
-    from: 'this.stamp(track.source.section, track.slot); this.#holdPlain(track, stable);',
-    to: '',
-    test: ['alloc/readers/stability.test.ts', 'drops the reservations of a counter at its limit'],
-  }),
   mutant('owner-overflow-unstamped', {
     rule: 'a reservation beyond the limit counts as a plain number',
     file: 'alloc/readers/stability.ts',
-    from: 'return this.stamp(track.source.section, track.slot);',
-    to: 'return;',
+    from: 'this.stamp(track.home.source.section, track.slot);',
+    to: ';',
     test: ['alloc/readers/stability.test.ts', 'in random histories'],
   }),
   mutant('owner-hold-not-prolonged', {

@@ -14,6 +14,7 @@ import { RAFT_MUTANTS } from './raft-mutants.js';
 import { READER_MUTANTS } from './reader-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
+import { STABILITY_MUTANTS } from './stability-mutants.js';
 import { STORAGE_MUTANTS } from './storage-mutants.js';
 import { STORE_MUTANTS } from './store-mutants.js';
 import { WRITER_MUTANTS } from './writer-mutants.js';
@@ -37,6 +38,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...READER_MUTANTS,
   ...RPC_MUTANTS,
   ...SECOND_FAULT_MUTANTS,
+  ...STABILITY_MUTANTS,
   ...STORAGE_MUTANTS,
   ...STORE_MUTANTS,
   ...WRITER_MUTANTS,

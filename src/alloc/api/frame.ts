@@ -13,7 +13,6 @@ import { OPS_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { errorToDetail } from '../../rpc/status.js';
 import type { HotCounters } from '../counters/hot-counters.js';
 import type { AllocNode } from '../node.js';
-import { STAMP_MASK, STAMP_STRIDE } from '../readers/stability.js';
 import type { Confirmed } from '../types.js';
 import { NO_ROUTING_UPDATE, operationAt, type RoutingUpdate } from './codec.js';
 import { FREE_COUNT_MAX } from './limits.js';
@@ -226,12 +225,11 @@ export class FrameServer {
     return index;
   }
 
-  /** Does StabilityTracker.stamp() for the operations [from, end), in a short loop that overlaps the cache misses. */
+  /** Stamps the counters of the operations [from, end), in a short loop that overlaps the cache misses. */
   #stamp({ counts }: OpsFrame, from: number, end: number): void {
-    const { stamps, timeline } = this.#node.stability;
-    const bucket = timeline.current;
+    const { stability } = this.#node;
     for (let index = from; index < end; index++) {
-      if (counts?.low(index) !== 0) stamps[(Math.imul(SECTIONS[index] ?? 0, STAMP_STRIDE) + (SLOTS[index] ?? 0)) & STAMP_MASK] = bucket;
+      if (counts?.low(index) !== 0) stability.stamp((SECTIONS[index] ?? 0) as SectionId, (SLOTS[index] ?? 0) as Slot);
     }
   }
 

@@ -318,7 +318,7 @@ function overlapsOf(range: IdleRange, windows: readonly WindowRange[]): IdleRang
 }
 
 /** Returns the index of the first range that contains or follows the section. `ranges` is in section order. */
-function firstAfter(ranges: readonly SectionRange[], section: SectionId): number {
+export function firstAfter(ranges: readonly SectionRange[], section: SectionId): number {
   let low = 0;
   let high = ranges.length;
   while (low < high) {

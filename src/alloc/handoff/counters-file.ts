@@ -5,8 +5,8 @@ import { hasCode, messageOf } from '../../base/errors.js';
 import { type AllocId, type SectionId, toSectionId } from '../../model/ids.js';
 import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.js';
 import { PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
-import type { SealedCounters } from '../counters/counters.js';
 import type { SavedCounters } from './handoff.js';
+import { holdsFromWire, holdsToWire, type SealedSection } from './holds.js';
 import { CounterAssembler } from './receiver.js';
 
 const FILE = 'counters';
@@ -36,7 +36,7 @@ export class CountersFile implements SavedCounters {
     this.#owner = owner;
   }
 
-  async save(sealed: readonly SealedCounters[], clusterId: string): Promise<number> {
+  async save(sealed: readonly SealedSection[], clusterId: string): Promise<number> {
     // Neither a pending nor a later removal may delete the new file.
     this.#isSaved = true;
     await this.#removing;
@@ -66,7 +66,7 @@ export class CountersFile implements SavedCounters {
     return written + SHA_BYTES;
   }
 
-  async load({ clusterId, uidCountOf }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedCounters[] | { readonly refused: string }> {
+  async load({ clusterId, uidCountOf }: Parameters<SavedCounters['load']>[0]): Promise<readonly SealedSection[] | { readonly refused: string }> {
     const path = join(this.#folder, FILE);
     let file: FileHandle | undefined;
     try {
@@ -98,7 +98,7 @@ export class CountersFile implements SavedCounters {
   }
 }
 
-function* piecesOf(header: string, sealed: readonly SealedCounters[]): Generator<Buffer> {
+function* piecesOf(header: string, sealed: readonly SealedSection[]): Generator<Buffer> {
   let parts: Uint8Array[] = [Buffer.from(header)];
   let sizeBytes = 0;
   for (const each of sealed) {
@@ -114,8 +114,8 @@ function* piecesOf(header: string, sealed: readonly SealedCounters[]): Generator
   yield Buffer.concat(parts);
 }
 
-function recordOf(sealed: SealedCounters): Uint8Array {
-  const { section, epoch, defaultSeq, trueMax, digest } = sealed;
+function recordOf(sealed: SealedSection): Uint8Array {
+  const { section, epoch, defaultSeq, trueMax, digest, holds } = sealed;
   const pages = [...sealed.touchedPages()].map((page) => {
     const { bytes } = sealed.copyPage(page);
     return { section, page, isSparse: sealed.isSparse || undefined, counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) };
@@ -130,6 +130,7 @@ function recordOf(sealed: SealedCounters): Uint8Array {
         trueMax,
         digest: digestToWire(digest),
         keySlotCount: sealed.isKeySection === true ? sealed.uidCount : undefined,
+        holds: holds && holdsToWire(holds),
       },
     ],
     refused: [],
@@ -154,8 +155,8 @@ async function hasValidChecksum(file: FileHandle, end: number): Promise<boolean>
 async function readRecords(
   file: FileHandle,
   { start, end, uidCountOf }: { readonly start: number; readonly end: number; readonly uidCountOf: (section: SectionId) => number },
-): Promise<readonly SealedCounters[] | { readonly refused: string }> {
-  const found: SealedCounters[] = [];
+): Promise<readonly SealedSection[] | { readonly refused: string }> {
+  const found: SealedSection[] = [];
   // `neededBytes` is the size of the next record, once its length has been read.
   for (let at = start, neededBytes = LENGTH_BYTES; at < end; ) {
     const piece = await read(file, { at, length: Math.min(end - at, Math.max(PIECE_BYTES, neededBytes)) });
@@ -174,7 +175,7 @@ async function readRecords(
 }
 
 /** Validates a record like counters from another AllocSvr. Throws if it is invalid. */
-function sectionsIn(record: Buffer, uidCountOf: (section: SectionId) => number): SealedCounters[] {
+function sectionsIn(record: Buffer, uidCountOf: (section: SectionId) => number): SealedSection[] {
   const { pages, sealed } = PullResponse.decode(record);
   return sealed.map((seal) => {
     const section = toSectionId(seal.section);
@@ -188,7 +189,14 @@ function sectionsIn(record: Buffer, uidCountOf: (section: SectionId) => number):
       isKeySection: keySlotCount !== undefined,
     });
     for (const { page, counters, isSparse } of pages) assembler.add({ page, bytes: counters, isSparse });
-    assembler.end({ epoch, defaultSeq: seqFromWire(seal.defaultSeq), trueMax: seqFromWire(seal.trueMax), digest: digestFromWire(seal.digest) });
+    const holds = seal.holds && holdsFromWire(seal.holds);
+    assembler.end({
+      epoch,
+      holds,
+      defaultSeq: seqFromWire(seal.defaultSeq),
+      trueMax: seqFromWire(seal.trueMax),
+      digest: digestFromWire(seal.digest),
+    });
     return assembler;
   });
 }

@@ -7,10 +7,11 @@ import { FairQueue } from '../../base/scheduler.js';
 import { type AllocId, type Epoch, type SectionId, toSectionId } from '../../model/ids.js';
 import type { WindowRange } from '../../model/window.js';
 import type { Assignment } from '../../store/client/client.js';
-import type { SealedCounters } from '../counters/counters.js';
 import type { OwnedSections, SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
+import type { SectionHolds } from '../readers/stability.js';
+import type { SealedSection } from './holds.js';
 import { BATCH_SECTIONS_MAX, WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
@@ -29,6 +30,8 @@ interface HandoffCoordinatorOptions {
   readonly isKeySection?: (section: SectionId) => boolean;
   /** Seals the allocators synchronously and starts to release them. */
   readonly seal: (allocators: readonly SectionAllocator[]) => void;
+  /** Called in the turn in which a section opens with counters that came with holds. */
+  readonly installHolds?: (allocator: SectionAllocator, holds: SectionHolds) => void;
   /** Resolves when another batch may be sealed. By default it always may. */
   readonly waitForReleases?: () => Promise<void>;
   /** Keeps the counters over a clean stop without a successor. If `undefined`, uids skip numbers after such a stop. */
@@ -38,12 +41,12 @@ interface HandoffCoordinatorOptions {
 /** Storage for counters that outlives the process. */
 export interface SavedCounters {
   /** Resolves with the size in bytes once the counters are durable. Rejects if the write fails. */
-  save(sealed: readonly SealedCounters[], clusterId: string): Promise<number>;
+  save(sealed: readonly SealedSection[], clusterId: string): Promise<number>;
   /** Returns the counters that a previous incarnation saved, or the reason why they are invalid. */
   load(whose: {
     readonly clusterId: string;
     readonly uidCountOf: (section: SectionId) => number;
-  }): Promise<readonly SealedCounters[] | { readonly refused: string }>;
+  }): Promise<readonly SealedSection[] | { readonly refused: string }>;
   /** Removes the saved counters. Resolves with a reason if that fails. */
   remove(): Promise<string | undefined>;
 }
@@ -219,6 +222,8 @@ export class HandoffCoordinator {
     // The digest does not cover trueMax, and numbers above `base` belong to this epoch.
     const counters = found !== undefined && found.trueMax <= base ? found : undefined;
     sections.install(section, epoch, counters);
+    const allocator = sections.at(section);
+    if (allocator !== undefined && counters?.holds !== undefined) this.#options.installHolds?.(allocator, counters.holds);
     // This epoch has opened, so nobody can use the retained counters any more.
     if (own !== undefined) this.sender.forget(section);
     const tookMs = clock.nowMs() - sinceMs;

@@ -4,9 +4,10 @@ import { SeqError } from '../../base/errors.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { type Epoch, type SectionId, type Seq, toSectionId } from '../../model/ids.js';
 import type { IncomingRange, WindowRange } from '../../model/window.js';
-import type { SealedCounters } from '../counters/counters.js';
 import { rangeAt } from '../counters/owned-sections.js';
 import { checkPage, type CounterPage, digestOf, formatOf, hashPage, slotCountOf } from '../counters/page.js';
+import type { SectionHolds } from '../readers/stability.js';
+import { fitsCounters, type SealedSection } from './holds.js';
 import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from './limits.js';
 
 /**
@@ -47,6 +48,8 @@ interface Trailer {
   readonly defaultSeq: Seq;
   readonly trueMax: Seq;
   readonly digest: string | undefined;
+  /** The digest does not cover them. An epoch is sealed only once, so it has only one copy. */
+  readonly holds?: SectionHolds | undefined;
 }
 
 interface PulledTrailer extends Trailer {
@@ -119,7 +122,7 @@ export class HandoffReceiver {
    * Returns the counters that match `handoff`, or 'pending' while they are being fetched. Returns `undefined` if they
    * did not arrive in time, in which case the section starts from its base for good. A result is returned only once.
    */
-  take(section: SectionId, handoff: Handoff): SealedCounters | undefined | 'pending' {
+  take(section: SectionId, handoff: Handoff): SealedSection | undefined | 'pending' {
     const ready = this.#verifiedCopy(section, handoff);
     const isExpired = this.#expired.get(section) === handoff.epoch;
     if (ready !== undefined || isExpired || handoff.fromAddress === undefined) {
@@ -144,7 +147,7 @@ export class HandoffReceiver {
   }
 
   /** Only the digest authenticates counters. Their origin proves nothing. */
-  #verifiedCopy(section: SectionId, { epoch, digest }: Handoff): SealedCounters | undefined {
+  #verifiedCopy(section: SectionId, { epoch, digest }: Handoff): SealedSection | undefined {
     const assembler = this.#assemblers.get(section);
     return assembler?.epoch === epoch && assembler.isComplete && assembler.digest === digest ? assembler : undefined;
   }
@@ -307,7 +310,7 @@ interface ReceivedPage extends CounterPage {
  * until the trailer arrives, and the result must then match the trailer's digest. The caller must still compare that
  * digest with the committed one.
  */
-export class CounterAssembler implements SealedCounters {
+export class CounterAssembler implements SealedSection {
   readonly section: SectionId;
   readonly epoch: Epoch;
   readonly uidCount: number;
@@ -346,6 +349,10 @@ export class CounterAssembler implements SealedCounters {
     return this.#requiredTrailer.digest;
   }
 
+  get holds(): SectionHolds | undefined {
+    return this.#requiredTrailer.holds;
+  }
+
   /** Adds or replaces a page. Throws PROTOCOL if it is invalid. */
   add({ page, bytes: given, isSparse = false }: Omit<PulledPage, 'section'>): void {
     if (this.#trailer !== undefined) throw this.#protocolError(`page ${page} after the trailer`);
@@ -362,7 +369,7 @@ export class CounterAssembler implements SealedCounters {
 
   /** Completes the counters. Throws PROTOCOL unless the trailer matches the pages. */
   end(trailer: Trailer): void {
-    const { defaultSeq, trueMax, digest } = trailer;
+    const { defaultSeq, trueMax, digest, holds } = trailer;
     if (trailer.epoch !== this.epoch) throw this.#protocolError(`the trailer of epoch ${trailer.epoch}`);
     const distanceMax = [...this.#pages.values()].reduce((max, page) => (page.distanceMax > max ? page.distanceMax : max), 0n);
     if (defaultSeq + distanceMax > trueMax) throw this.#protocolError(`a counter ${defaultSeq + distanceMax} above its true maximum ${trueMax}`);
@@ -372,6 +379,7 @@ export class CounterAssembler implements SealedCounters {
         ? undefined
         : digestOf({ defaultSeq, uidCount: this.uidCount, hashes: pages.map(([page, { hash }]) => [page, hash]) }, formatOf(this));
     if (found !== digest) throw this.#protocolError(`counters with digest ${found ?? 'none'} instead of ${digest ?? 'none'}`);
+    if (holds !== undefined && !fitsCounters(holds, { uidCount: this.uidCount, trueMax })) throw this.#protocolError('a hold outside its counters');
     this.#trailer = trailer;
   }
 

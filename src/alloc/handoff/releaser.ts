@@ -5,7 +5,7 @@ import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { appendRange } from '../../model/window.js';
 import type { Assignment, ReleasedRun, ReleaseOutcome, StoreCall } from '../../store/client/client.js';
-import { bySection, type IdleRange } from '../counters/owned-sections.js';
+import { bySection, type IdleRange, type SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
 import { BATCH_SECTIONS_MAX } from './limits.js';
@@ -26,6 +26,8 @@ interface ReleaserOptions {
   readonly onRefused: (assignment: Assignment, refused: ReleaseBatch) => void;
   /** Whether the newest table still assigns us part of the range. */
   readonly isGivenUp: (range: IdleRange) => boolean;
+  /** Whether every number of earlier owners is stable in these sections. By default that is not known. */
+  readonly isPastGrant?: (range: SectionRange) => boolean;
   readonly onError: (error: SeqError) => void;
 }
 
@@ -87,8 +89,9 @@ export class Releaser {
     await Promise.resolve();
     while (this.#waiting.length + this.#idle.length > 0 && !this.#abort.signal.aborted) {
       const batch = this.#nextBatch();
-      const idle = batch.idle.map(({ base, ...range }) => ({ ...range, trueMax: base }));
-      const releases = [...idle, ...toRanges(batch.sealed)].sort(bySection);
+      const { isPastGrant } = this.#options;
+      const idle = batch.idle.map(({ base, ...range }) => ({ ...range, trueMax: base, ...optional('isQuiet', isPastGrant?.(range) || undefined) }));
+      const releases = [...idle, ...toRanges(batch.sealed, isPastGrant)].sort(bySection);
       // Stop retrying once the table no longer assigns us any of these sections.
       const isOver = (): boolean => batch.sealed.every(({ isLost }) => isLost) && !batch.idle.some(this.#options.isGivenUp);
       const outcome = await this.#retry((call) => this.#options.release(releases, call), isOver);
@@ -137,16 +140,23 @@ export class Releaser {
   }
 }
 
-/** Merges neighbouring sections into one range if they have the same epoch and trueMax and hand off no counters. */
-export function toRanges(sealed: readonly SectionAllocator[]): ReleasedRun[] {
+/** Merges neighbouring sections into one range if their releases are equal and they hand off no counters. */
+export function toRanges(sealed: readonly SectionAllocator[], isPastGrant?: ReleaserOptions['isPastGrant']): ReleasedRun[] {
   const ranges: ReleasedRun[] = [];
-  for (const { section, epoch, trueMax, digest } of [...sealed].sort((one, other) => one.section - other.section)) {
-    const range = { firstSection: section, sectionCount: 1, epoch, trueMax, ...optional('digest', digest) };
+  for (const { section, epoch, trueMax, digest, residentUidCount } of [...sealed].sort((one, other) => one.section - other.section)) {
+    const bounds = { firstSection: section, sectionCount: 1 };
+    // A missing digest proves nothing, because counters may be withheld.
+    const isQuiet = residentUidCount === 0 && isPastGrant?.(bounds);
     // A digest covers exactly one section.
     appendRange(
       ranges,
-      range,
-      (last, next) => last.epoch === next.epoch && last.trueMax === next.trueMax && last.digest === undefined && next.digest === undefined,
+      { ...bounds, epoch, trueMax, ...optional('digest', digest), ...optional('isQuiet', isQuiet || undefined) },
+      (last, next) =>
+        last.epoch === next.epoch &&
+        last.trueMax === next.trueMax &&
+        last.isQuiet === next.isQuiet &&
+        last.digest === undefined &&
+        next.digest === undefined,
     );
   }
   return ranges;

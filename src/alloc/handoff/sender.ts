@@ -1,16 +1,16 @@
 import type { Clock } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
-import type { SealedCounters } from '../counters/counters.js';
 import { keysIn, type SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
+import { type SealedSection, sizeBytesOf } from './holds.js';
 import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, WORK_PER_TURN } from './limits.js';
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
 /** Approximate size of one message. */
 const CHUNK_BYTES = 64 * 1024;
-/** Approximate size of a trailer on the wire. */
+/** Approximate size of a trailer on the wire, without its holds. */
 const TRAILER_BYTES = 64;
 
 /** A successor's request for counters. */
@@ -21,7 +21,7 @@ export interface Pull {
 
 export interface CounterChunk {
   readonly pages: readonly { readonly section: SectionId; readonly page: number; readonly bytes: Uint8Array; readonly isSparse?: boolean }[];
-  readonly sealed: readonly SealedCounters[];
+  readonly sealed: readonly SealedSection[];
   readonly refused: readonly SectionId[];
 }
 
@@ -33,7 +33,7 @@ export interface Sink {
 }
 
 interface Kept {
-  readonly sealed: SealedCounters;
+  readonly sealed: SealedSection;
   readonly isRestored: boolean;
   /** A successor has fetched the complete counters. */
   isFetched: boolean;
@@ -82,7 +82,7 @@ export class HandoffSender {
   }
 
   /** Counters that this incarnation sealed and that no successor has completely fetched yet. */
-  get unfetched(): SealedCounters[] {
+  get unfetched(): SealedSection[] {
     return this.#keptWhere(({ isFetched, isRestored }) => !isFetched && !isRestored);
   }
 
@@ -92,7 +92,7 @@ export class HandoffSender {
   }
 
   /** Counters that must outlive this process. Until the next epoch begins, a successor that has them may stop too. */
-  get unclaimed(): SealedCounters[] {
+  get unclaimed(): SealedSection[] {
     return this.#keptWhere(({ isFetched, sealed }) => !isFetched || this.#unclaimed.has(sealed.section));
   }
 
@@ -102,7 +102,7 @@ export class HandoffSender {
   }
 
   /** Retains sealed or restored counters for the owner of the next epoch. */
-  keep(sealed: SealedCounters, { isRestored = false } = {}): void {
+  keep(sealed: SealedSection, { isRestored = false } = {}): void {
     const kept = { sealed, isRestored, isFetched: false };
     this.forget(sealed.section);
     this.#kept.set(sealed.section, kept);
@@ -136,7 +136,7 @@ export class HandoffSender {
   }
 
   /** Returns the retained counters of an epoch that this or a previous incarnation sealed. */
-  take(section: SectionId, epoch: Epoch): SealedCounters | undefined {
+  take(section: SectionId, epoch: Epoch): SealedSection | undefined {
     const sealed = this.#kept.get(section)?.sealed;
     return sealed?.epoch === epoch ? sealed : undefined;
   }
@@ -166,8 +166,8 @@ export class HandoffSender {
   }
 
   /** Skips counters without a digest, which cannot be handed off. */
-  #keptWhere(isWanted: (kept: Kept) => boolean): SealedCounters[] {
-    const wanted: SealedCounters[] = [];
+  #keptWhere(isWanted: (kept: Kept) => boolean): SealedSection[] {
+    const wanted: SealedSection[] = [];
     for (const kept of this.#kept.values()) if (isWanted(kept) && kept.sealed.digest !== undefined) wanted.push(kept.sealed);
     return wanted;
   }
@@ -218,13 +218,14 @@ export class HandoffSender {
     // Seal with no await after the check. The counters are then final, so the pages sent next match the digest.
     this.#options.seal(leaving.map(({ allocator }) => allocator));
     for (const { allocator, sent } of leaving) {
-      await writer.addSealed(allocator.sealedCounters(), sent);
+      // Only the retained copy has the holds.
+      await writer.addSealed(this.take(allocator.section, allocator.epoch) ?? allocator.sealedCounters(), sent);
       await this.#turns.admit();
     }
     await writer.flush();
   }
 
-  #markFetched(sealed: SealedCounters): void {
+  #markFetched(sealed: SealedSection): void {
     const kept = this.#kept.get(sealed.section);
     if (kept?.sealed !== sealed || kept.isFetched) return;
     kept.isFetched = true;
@@ -236,11 +237,11 @@ export class HandoffSender {
 class ChunkWriter {
   readonly #sink: Sink;
   readonly #turns: FairQueue;
-  readonly #onSent: (sealed: SealedCounters) => void;
+  readonly #onSent: (sealed: SealedSection) => void;
   #chunk = emptyChunk();
   #sizeBytes = 0;
 
-  constructor(sink: Sink, turns: FairQueue, onSent: (sealed: SealedCounters) => void) {
+  constructor(sink: Sink, turns: FairQueue, onSent: (sealed: SealedSection) => void) {
     this.#sink = sink;
     this.#turns = turns;
     this.#onSent = onSent;
@@ -249,7 +250,7 @@ class ChunkWriter {
   /** Adds the pages that differ from `sent`, records them there, and returns their size in bytes. */
   async addPages(
     section: SectionId,
-    counters: Pick<SealedCounters, 'isSparse' | 'touchedPages' | 'copyPage' | 'hashOf'>,
+    counters: Pick<SealedSection, 'isSparse' | 'touchedPages' | 'copyPage' | 'hashOf'>,
     sent: Map<number, Uint8Array>,
   ): Promise<number> {
     let sizeBytes = 0;
@@ -267,10 +268,10 @@ class ChunkWriter {
   }
 
   /** Adds the remaining pages of final counters, followed by their trailer. */
-  async addSealed(sealed: SealedCounters, sent: Map<number, Uint8Array>): Promise<void> {
+  async addSealed(sealed: SealedSection, sent: Map<number, Uint8Array>): Promise<void> {
     await this.addPages(sealed.section, sealed, sent);
     this.#chunk.sealed.push(sealed);
-    this.#sizeBytes += TRAILER_BYTES;
+    this.#sizeBytes += TRAILER_BYTES + sizeBytesOf(sealed.holds);
     if (this.#sizeBytes >= CHUNK_BYTES) await this.flush();
   }
 

@@ -5,6 +5,7 @@ import type { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { digestFromWire, digestToWire, epochFromWire, seqFromWire } from '../../rpc/codec/model.js';
 import { HandoffServiceService, type PullRequest, type PullResponse } from '../../rpc/gen/seqsvr/v1/handoff.js';
 import type { Handlers, Service } from '../../rpc/server/service.js';
+import { holdsFromWire, holdsToWire } from './holds.js';
 import type { PullCounters } from './receiver.js';
 import type { CounterChunk, HandoffSender, Pull, Sink } from './sender.js';
 
@@ -80,6 +81,7 @@ export function pullOver(pool: ChannelPool, caller: { readonly allocId: string; 
               defaultSeq: seqFromWire(seal.defaultSeq),
               trueMax: seqFromWire(seal.trueMax),
               digest: digestFromWire(seal.digest),
+              holds: seal.holds && holdsFromWire(seal.holds),
             })),
           );
         } catch (error) {
@@ -117,12 +119,13 @@ function chunkToWire({ pages, sealed, refused }: CounterChunk): PullResponse {
       isSparse: isSparse || undefined,
       counters: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length),
     })),
-    sealed: sealed.map(({ section, epoch, defaultSeq, trueMax, digest }) => ({
+    sealed: sealed.map(({ section, epoch, defaultSeq, trueMax, digest, holds }) => ({
       section,
       epoch: BigInt(epoch),
       defaultSeq,
       trueMax,
       digest: digestToWire(digest),
+      holds: holds && holdsToWire(holds),
     })),
     refused: [...refused],
   };

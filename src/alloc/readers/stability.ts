@@ -5,16 +5,16 @@ import { longestMs } from '../../model/lease.js';
 import type { Reserved, Settled, SettleOutcome, Stability } from '../../model/operation.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { CounterLocation } from '../types.js';
+import { PlainLog, SECTION_STRIDE } from './plain-log.js';
 import { type ReservationName, SettledLog, type Verdict } from './settled-log.js';
 import { type Bucket, LONG_AGO, Timeline } from './timeline.js';
 
-/** A counter's stamp has the index (section x STAMP_STRIDE + slot) & STAMP_MASK. The stamps take 512 KiB. */
-export const STAMP_MASK = 2 ** 17 - 1;
-export const STAMP_STRIDE = 81_007;
 /** A counter stays tracked for this long after a reader last asked about it. */
 export const TRACK_IDLE_MS = 60_000;
 /** Tracked counters that one tick inspects, well under a millisecond of work. */
 const TRACKS_PER_TICK = 1_000;
+/** Above this share of `tracksMax`, idle counters with plain numbers make room too. */
+const CROWDED_SHARE = 0.9;
 
 /** The chains of the hash table of reservations. With random ids a full table has two reservations in each. */
 const CHAIN_COUNT = 2 ** 16;
@@ -22,7 +22,7 @@ const FNV_PRIME = 0x0100_0193;
 
 /** Reaching a limit never fails a call. It only makes readers wait for the write timeout. */
 export const STABILITY_LIMITS = {
-  /** Open reservations of one counter. At the limit all are forgotten, and the counter is held for the timeout. */
+  /** Open reservations of one counter. A further one is treated as a plain number. */
   openPerCounterMax: 4_096,
   /** Open reservations of all counters. A further one is treated as a plain number. */
   openMax: 100_000,
@@ -30,10 +30,15 @@ export const STABILITY_LIMITS = {
   chainMax: 32,
   /** Settled reservations that are remembered for repeated calls. As many expired ones are remembered too. */
   endedMax: 16_384,
-  /** Counters tracked for readers. Further counters are answered from their stamps alone. */
+  /** Counters tracked for readers. Further counters are answered from the log of plain numbers alone. */
   tracksMax: 200_000,
-  /** Holds for plain numbers over all counters. At the limit, a counter prolongs its last hold instead. */
+  /** Holds for plain numbers over all counters. At the limit, a counter that has two prolongs the later one instead. */
   plainHoldsMax: 200_000,
+  /**
+   * Recent calls for plain numbers that are remembered exactly, at 12 bytes each: 87,000 a second by default. It also
+   * limits the counters with plain numbers that handoffs bring.
+   */
+  plainMax: 2 ** 20,
 };
 
 export type StabilityLimits = Partial<typeof STABILITY_LIMITS>;
@@ -55,6 +60,21 @@ interface Settlement extends Claim {
   readonly cancel?: boolean | undefined;
 }
 
+/**
+ * What held the stable numbers of a section back when it was sealed. Each wait is the time that was left then. The
+ * successor counts it from the install, so no clocks are compared.
+ */
+export interface SectionHolds {
+  /** The rest of the sender's own wait for the numbers of earlier owners. */
+  readonly grantMs: number;
+  /** The wait for plain numbers that `plain` omits, because there were too many. */
+  readonly anyPlainMs: number;
+  /** The holds of each tracked counter, in order. A hold with an id is the reservation of the number after `stable`. */
+  readonly tracked: readonly { readonly slot: Slot; readonly stable: bigint | undefined; readonly waitMs: number; readonly id: string | undefined }[];
+  /** The counters with recent plain numbers, grouped by their wait. */
+  readonly plain: readonly { readonly waitMs: number; readonly slots: readonly Slot[] }[];
+}
+
 export interface StabilityStats {
   readonly openCount: number;
   /** The age of the oldest open reservation, or 0 if none is open. */
@@ -64,7 +84,7 @@ export interface StabilityStats {
   /** The remaining fields count since the process started. A repeated call is not counted again. */
   readonly reservedCount: number;
   readonly expiredCount: number;
-  /** Reservations that were forgotten at a limit. */
+  /** Reservations that were treated as plain numbers at a limit. */
   readonly droppedCount: number;
   /** A cancel is not counted as a settle. */
   readonly cancelledCount: number;
@@ -73,39 +93,41 @@ export interface StabilityStats {
 
 /**
  * Computes stable numbers: how far a reader may go without passing a record that can still appear in time. The class is
- * pure, and nothing in it is persisted or handed off. Three things hold a stable number back:
+ * pure. Three things hold a stable number back:
  *
  * - A reservation, until it is settled or expires.
- * - A plain number, until it expires. The hot path only stamps its counter with the current bucket. A tracked counter
- *   remembers its last value, so it can tell later which numbers were plain. For any other counter, a recent stamp
- *   means "not known". Counters share stamps, which can delay a reader but never lets it go too far.
- * - A recent grant of the section, because the numbers of earlier owners are unknown.
+ * - A plain number, until it expires. The hot path only logs its counter. A tracked counter remembers its last value, so
+ *   it can tell later which numbers were plain. For any other counter, a recent entry in the log means "not known".
+ * - A recent grant of the section, because the numbers of earlier owners are unknown. A handoff replaces this wait by
+ *   the holds of the previous owner.
  */
 export class StabilityTracker {
   readonly timeline = new Timeline();
-  /** The bucket of each counter's last plain number, or a later one. FrameServer writes to it directly. */
-  readonly stamps = new Uint32Array(STAMP_MASK + 1);
   readonly #limits: typeof STABILITY_LIMITS;
-  /** Keyed by addressOf(). A track without open reservations may be dropped at any time, because its stamp remains. */
-  readonly #tracks = new Map<number, Track>();
-  #sweepCursor = this.#tracks.values();
+  readonly #plain: PlainLog;
+  /** A track without open reservations may be dropped at any time, because its plain numbers stay in the log. */
+  readonly #sections = new Map<SectionId, SectionTracks>();
+  #trackCount = 0;
+  #sweepCursor = this.#sweep();
   readonly #reservations = new ReservationTable();
   /** `undefined` until the first reservation is settled. */
   #settled: SettledLog | undefined;
   /** Separate from #settled, so that punctual writers do not displace what a late one must be told. */
   readonly #expired: Ring<Reservation>;
   #plainHoldCount = 0;
+  #inheritedPlainCount = 0;
   #lastSignal = 0;
   readonly #counts = { reservedCount: 0, expiredCount: 0, droppedCount: 0, cancelledCount: 0, settledCounts: { inTime: 0, late: 0, unknown: 0 } };
 
   constructor(limits: StabilityLimits = {}) {
     this.#limits = { ...STABILITY_LIMITS, ...limits };
+    this.#plain = new PlainLog(this.timeline, { capacityMax: this.#limits.plainMax, chainMax: this.#limits.chainMax });
     this.#expired = new Ring(this.#limits.endedMax);
   }
 
   /** Call in the turn in which a counter moves without a reservation. */
   stamp(section: SectionId, slot: Slot): void {
-    this.stamps[stampIndexOf(section, slot)] = this.timeline.current;
+    this.#plain.add(section, slot);
   }
 
   /**
@@ -158,8 +180,8 @@ export class StabilityTracker {
    * Returns a number that changes with each settle of the counter, whatever its outcome, because a record may have become
    * visible above the stable number. It is 0 if there was none, and may return to 0 once nothing holds the counter.
    */
-  signalOf(counter: CounterLocation): number {
-    return this.#tracks.get(addressOf(counter))?.signal ?? 0;
+  signalOf({ section, slot }: CounterLocation): number {
+    return this.#sections.get(section)?.tracks.get(slot)?.signal ?? 0;
   }
 
   stabilityOf(source: Source, slot: Slot, now: Instant): Stability {
@@ -169,11 +191,58 @@ export class StabilityTracker {
     this.#keep(track, now);
     const { first, last, lastPlain, latest } = track;
     const held = first === undefined ? latest : first.stable;
-    const grant = timeline.grantOf(source.section);
+    const grant = this.#grantOf(source.section);
     const stable = timeline.isExpired(grant) ? held : undefined;
     const latestStableInMs = timeline.leftMsOf(Math.max(grant, last?.bucket ?? LONG_AGO, lastPlain?.bucket ?? LONG_AGO), now);
     this.#dropIfUnused(track);
     return { type: 'stability', stable, latest, latestStableInMs, epoch: source.epoch };
+  }
+
+  /** Returns a copy of a section's holds for its successor. Call it in the turn of the seal. */
+  holdsOf(source: Source, now: Instant): SectionHolds {
+    const { timeline } = this;
+    if (timeline.expire(now)) this.#expireReservations();
+    const { slotsByBucket, anyPlain } = this.#recentPlainOf(source.section);
+    const tracked: SectionHolds['tracked'][number][] = [];
+    for (const slot of this.#sections.get(source.section)?.tracks.keys() ?? []) {
+      const { first } = this.#observe(source, slot);
+      for (let hold = first; hold !== undefined; hold = hold.next) {
+        const id = hold instanceof Reservation ? hold.id : undefined;
+        tracked.push({ slot, stable: hold.stable, waitMs: timeline.leftMsOf(hold.bucket, now), id });
+      }
+      // A hold without a wait tells the successor that the omitted plain numbers are not this counter's.
+      if (first === undefined && !timeline.isExpired(anyPlain)) tracked.push({ slot, stable: undefined, waitMs: 0, id: undefined });
+    }
+    const plain = [...slotsByBucket].map(([bucket, slots]) => ({ waitMs: timeline.leftMsOf(bucket, now), slots }));
+    return { grantMs: timeline.leftMsOf(this.#grantOf(source.section), now), anyPlainMs: timeline.leftMsOf(anyPlain, now), tracked, plain };
+  }
+
+  /**
+   * Takes over the holds of the previous epoch. Call it in the turn in which the section opens with the verified counters
+   * of that epoch, BEFORE its first answer.
+   */
+  install(source: Source, { grantMs, anyPlainMs, tracked, plain }: SectionHolds, now: Instant): void {
+    const bucketAfter = (waitMs: number): Bucket => this.timeline.bucketAfter(waitMs, now);
+    const home = this.#sectionOf(source);
+    const inherited: Inherited = { at: this.timeline.current, grant: bucketAfter(grantMs), anyPlain: bucketAfter(anyPlainMs), plain: new Map() };
+    home.inherited = inherited;
+    for (const { waitMs, slots } of plain) {
+      const bucket = bucketAfter(waitMs);
+      for (const slot of slots) this.#inheritPlain(inherited, slot, bucket);
+    }
+    for (const { slot, stable, waitMs, id } of tracked) {
+      const track = home.tracks.get(slot) ?? this.#newTrack(home, slot, source.current(slot).seq);
+      this.#keep(track, now);
+      // No hold may end before an earlier one, because the last decides `latestStableInMs`.
+      const bucket = Math.max(bucketAfter(waitMs), track.last?.bucket ?? LONG_AGO);
+      if (id !== undefined && stable !== undefined) {
+        const name = nameOf(source.section, { slot, id });
+        if (this.#tryOpen(track, new Reservation(name, { seq: stable + 1n, bucket, at: now, lastsMs: 0 }))) continue;
+        this.#inheritPlain(inherited, slot, bucket);
+      }
+      this.#holdPlain(track, stable, bucket);
+    }
+    for (const track of home.tracks.values()) this.#dropIfUnused(track);
   }
 
   /** Expires reservations and frees idle counters. Call several times a second with a fresh reading. */
@@ -181,26 +250,34 @@ export class StabilityTracker {
     this.timeline.tick(now);
     this.#expireReservations();
     for (let count = 0; count < TRACKS_PER_TICK; count++) {
-      const { value: track } = this.#sweepCursor.next();
-      if (track === undefined) {
-        this.#sweepCursor = this.#tracks.values();
+      const { done, value: track } = this.#sweepCursor.next();
+      if (done) {
+        this.#sweepCursor = this.#sweep();
         return;
       }
-      if (track.readAtMs !== undefined && now.monoMs - track.readAtMs >= TRACK_IDLE_MS) track.readAtMs = undefined;
-      this.#removeExpiredPlain(track);
+      if (track === undefined) continue;
+      // Without its track, a counter with a steady flow of plain numbers would be unknown at each of a reader's rare polls.
+      const mayIdle = !track.hadPlain || this.#trackCount > CROWDED_SHARE * this.#limits.tracksMax;
+      if (mayIdle && track.readAtMs !== undefined && now.monoMs - track.readAtMs >= TRACK_IDLE_MS) track.readAtMs = undefined;
+      this.#removeExpired(track);
       this.#dropIfUnused(track);
     }
   }
 
   /** Forgets the counters and open reservations of epochs that have ended. Call it whenever a section is lost. */
   forgetLost(): void {
-    for (const track of this.#tracks.values()) if (track.source.isLost) this.#drop(track);
+    for (const home of this.#sections.values()) {
+      if (!home.source.isLost) continue;
+      for (const track of home.tracks.values()) this.#drop(track);
+      this.#dropInherited(home);
+      this.#sections.delete(home.source.section);
+    }
   }
 
   statsAt(now: Instant): StabilityStats {
     const { oldest, openCount } = this.#reservations;
     const lagMs = oldest === undefined ? 0 : now.monoMs - oldest.at.monoMs;
-    return { ...this.#counts, openCount, lagMs, trackedCount: this.#tracks.size, writeTimeoutMs: this.timeline.writeTimeoutMs };
+    return { ...this.#counts, openCount, lagMs, trackedCount: this.#trackCount, writeTimeoutMs: this.timeline.writeTimeoutMs };
   }
 
   /** Hands out the number of a reservation whose cancel arrived first. Nothing holds it, because its writer has no time. */
@@ -219,10 +296,12 @@ export class StabilityTracker {
   #judge(reservation: Reservation, { cancel, now }: { readonly cancel: boolean; readonly now: Instant }): SettleOutcome {
     // An open reservation can be late too: a reader with a faster clock may have passed it by time alone.
     const outcome = !cancel && reservation.leftMsAt(now) >= 0 ? 'inTime' : 'late';
+    const wasOpen = this.#end(reservation);
+    if (wasOpen) this.#reservations.delete(reservation);
+    // Nobody knows how long the handoff took, so only the writer's clock can tell.
+    if (reservation.isInherited && !cancel) return 'unknown';
     reservation.outcome = outcome;
-    if (!this.#end(reservation)) return outcome;
-    this.#reservations.delete(reservation);
-    return this.#remember(reservation, { seq: reservation.seq, outcome });
+    return wasOpen ? this.#remember(reservation, { seq: reservation.seq, outcome }) : outcome;
   }
 
   #remember(name: ReservationName, verdict: Verdict): SettleOutcome {
@@ -232,9 +311,8 @@ export class StabilityTracker {
   }
 
   #signal(source: Source, slot: Slot, now: Instant): void {
-    const { timeline } = this;
-    const isGrantOver = timeline.isExpired(timeline.grantOf(source.section));
-    const track = isGrantOver ? this.#tracks.get(addressOf({ section: source.section, slot })) : this.#observe(source, slot);
+    const isGrantOver = this.timeline.isExpired(this.#grantOf(source.section));
+    const track = isGrantOver ? this.#sections.get(source.section)?.tracks.get(slot) : this.#observe(source, slot);
     if (track === undefined) return;
     track.signal = ++this.#lastSignal;
     // A reader that arrives during the wait must still learn of the record.
@@ -244,75 +322,143 @@ export class StabilityTracker {
 
   /** Keeps a track as if a reader had just asked, unless there are too many. */
   #keep(track: Track, now: Instant): void {
-    if (track.readAtMs !== undefined || this.#tracks.size <= this.#limits.tracksMax) track.readAtMs = now.monoMs;
+    if (track.readAtMs !== undefined || this.#trackCount <= this.#limits.tracksMax) track.readAtMs = now.monoMs;
+  }
+
+  /** Returns the bucket until which unknown writers of earlier owners may be busy. */
+  #grantOf(section: SectionId): Bucket {
+    return this.#sections.get(section)?.inherited?.grant ?? this.timeline.grantOf(section);
   }
 
   /** Returns a counter's track, with a hold for the plain numbers that were handed out since it was last observed. */
   #observe(source: Source, slot: Slot): Track {
     const { seq, exact } = source.current(slot);
-    const address = addressOf({ section: source.section, slot });
-    let track = this.#tracks.get(address);
+    const home = this.#sectionOf(source);
+    let track = home.tracks.get(slot);
     if (track === undefined) {
-      track = new Track(source, slot, seq);
-      this.#tracks.set(address, track);
-      // Any number of a used counter may be a recent plain one. The stamp of an unused counter is another counter's.
-      if (exact && seq > 0n) this.#holdPlain(track, undefined);
-    } else if (seq > track.latest) this.#holdPlain(track, track.latest);
+      track = this.#newTrack(home, slot, seq);
+      const inherited = Math.max(home.inherited?.anyPlain ?? LONG_AGO, home.inherited?.plain.get(slot) ?? LONG_AGO);
+      // Any number of a used counter may be a recent plain one. What the log suspects of an unused counter is another's.
+      if (exact && seq > 0n) this.#holdPlain(track, undefined, Math.max(inherited, this.#plain.bucketOf(source.section, slot)));
+    } else if (seq > track.latest) this.#holdPlain(track, track.latest, this.#plain.bucketOf(source.section, slot));
     track.latest = seq;
-    this.#removeExpiredPlain(track);
+    this.#removeExpired(track);
     return track;
   }
 
-  /** Holds a counter at `stable` until the bucket of its stamp expires. */
-  #holdPlain(track: Track, stable: bigint | undefined): void {
-    const bucket = this.stamps[stampIndexOf(track.source.section, track.slot)] ?? LONG_AGO;
+  #sectionOf(source: Source): SectionTracks {
+    let home = this.#sections.get(source.section);
+    if (home === undefined) {
+      home = { source, tracks: new Map(), inherited: undefined };
+      this.#sections.set(source.section, home);
+    }
+    return home;
+  }
+
+  #newTrack(home: SectionTracks, slot: Slot, latest: bigint): Track {
+    const track = new Track(home, slot, latest);
+    home.tracks.set(slot, track);
+    this.#trackCount += 1;
+    return track;
+  }
+
+  /** Holds a counter at `stable` until `bucket` expires. */
+  #holdPlain(track: Track, stable: bigint | undefined, bucket: Bucket): void {
     if (this.timeline.isExpired(bucket)) return;
-    this.#removeExpiredPlain(track);
-    const { lastPlain } = track;
-    if (lastPlain !== undefined && (lastPlain.bucket === bucket || this.#plainHoldCount >= this.#limits.plainHoldsMax)) {
+    this.#removeExpired(track);
+    const { first, lastPlain } = track;
+    // The first hold is never prolonged, or a steady flow of numbers would freeze the stable number.
+    const mustMerge = lastPlain !== first && this.#plainHoldCount >= this.#limits.plainHoldsMax;
+    if (lastPlain !== undefined && (lastPlain.bucket === bucket || mustMerge)) {
       lastPlain.bucket = bucket;
       return;
     }
     track.lastPlain = new Hold(stable, bucket);
+    track.hadPlain = true;
     track.append(track.lastPlain);
     this.#plainHoldCount += 1;
   }
 
-  #expireReservations(): void {
-    const table = this.#reservations;
-    while (table.oldest !== undefined && this.timeline.isExpired(table.oldest.bucket)) {
-      this.#counts.expiredCount += 1;
-      const displaced = this.#expired.push(table.oldest);
-      this.#end(table.oldest);
-      if (displaced !== undefined) table.delete(displaced);
+  /** Groups a section's counters by the bucket of their last plain number. `anyPlain` covers those that are omitted. */
+  #recentPlainOf(section: SectionId): { readonly slotsByBucket: ReadonlyMap<Bucket, Slot[]>; readonly anyPlain: Bucket } {
+    const inherited = this.#sections.get(section)?.inherited;
+    const slotsByBucket = new Map<Bucket, Slot[]>();
+    const seen = new Set<Slot>();
+    const add = (slot: Slot, bucket: Bucket): void => {
+      if (seen.has(slot) || this.timeline.isExpired(bucket)) return;
+      seen.add(slot);
+      const slots = slotsByBucket.get(bucket);
+      if (slots === undefined) slotsByBucket.set(bucket, [slot]);
+      else slots.push(slot);
+    };
+    const omitted = this.#plain.visit(section, add);
+    for (const [slot, bucket] of inherited?.plain ?? []) add(slot, bucket);
+    return { slotsByBucket, anyPlain: Math.max(omitted, inherited?.anyPlain ?? LONG_AGO) };
+  }
+
+  #inheritPlain(inherited: Inherited, slot: Slot, bucket: Bucket): void {
+    const known = inherited.plain.get(slot);
+    if (this.#inheritedPlainCount >= this.#limits.plainMax) inherited.anyPlain = Math.max(inherited.anyPlain, bucket);
+    else {
+      inherited.plain.set(slot, Math.max(known ?? LONG_AGO, bucket));
+      if (known === undefined) this.#inheritedPlainCount += 1;
     }
   }
 
-  #removeExpiredPlain(track: Track): void {
-    for (let hold = track.first; hold !== undefined && !(hold instanceof Reservation) && this.timeline.isExpired(hold.bucket); hold = track.first)
-      this.#remove(track, hold);
+  #dropInherited(home: SectionTracks): void {
+    this.#inheritedPlainCount -= home.inherited?.plain.size ?? 0;
+    home.inherited = undefined;
+  }
+
+  /** Yields every track, and `undefined` after each section, whose memory it frees when that is no longer needed. */
+  *#sweep(): Generator<Track | undefined> {
+    for (const home of this.#sections.values()) {
+      if (home.inherited !== undefined && this.timeline.isExpired(home.inherited.at)) this.#dropInherited(home);
+      if (home.tracks.size === 0 && home.inherited === undefined) this.#sections.delete(home.source.section);
+      else yield* home.tracks.values();
+      yield undefined;
+    }
+  }
+
+  #expireReservations(): void {
+    for (let next = this.#reservations.oldest; next?.track !== undefined && this.timeline.isExpired(next.bucket); next = this.#reservations.oldest) {
+      const { track } = next;
+      this.#expire(track, next);
+      this.#dropIfUnused(track);
+    }
+  }
+
+  /** An inherited reservation may expire before older entries of the table, so this removes reservations too. */
+  #removeExpired(track: Track): void {
+    while (track.first !== undefined && this.timeline.isExpired(track.first.bucket)) this.#expire(track, track.first);
+  }
+
+  #expire(track: Track, hold: Hold): void {
+    this.#remove(track, hold);
+    if (!(hold instanceof Reservation)) return;
+    this.#counts.expiredCount += 1;
+    const displaced = this.#expired.push(hold);
+    if (displaced !== undefined) this.#reservations.delete(displaced);
   }
 
   #add(track: Track, reservation: Reservation): void {
     this.#counts.reservedCount += 1;
-    if (track.openCount >= this.#limits.openPerCounterMax) this.#collapse(track);
-    if (this.#reservations.openCount >= this.#limits.openMax || this.#reservations.lengthOf(reservation.chain) >= this.#limits.chainMax) {
+    if (this.#tryOpen(track, reservation)) track.latest = reservation.seq;
+    else this.stamp(track.home.source.section, track.slot);
+  }
+
+  /** Returns false at a limit. The caller must then hold the number as a plain one. */
+  #tryOpen(track: Track, reservation: Reservation): boolean {
+    const { openPerCounterMax, openMax, chainMax } = this.#limits;
+    const table = this.#reservations;
+    if (track.openCount >= openPerCounterMax || table.openCount >= openMax || table.lengthOf(reservation.chain) >= chainMax) {
       this.#counts.droppedCount += 1;
-      return this.stamp(track.source.section, track.slot);
+      return false;
     }
     track.append(reservation);
     track.openCount += 1;
-    track.latest = reservation.seq;
-    this.#reservations.open(reservation, track);
-  }
-
-  /** Replaces all holds of a counter by one that keeps it where it is for the write timeout. */
-  #collapse(track: Track): void {
-    const stable = track.first?.stable;
-    this.#counts.droppedCount += track.openCount;
-    this.#clear(track);
-    this.stamp(track.source.section, track.slot);
-    this.#holdPlain(track, stable);
+    table.open(reservation, track);
+    return true;
   }
 
   /** Lets readers pass a reservation. Returns false if it had ended already. */
@@ -329,15 +475,12 @@ export class StabilityTracker {
   }
 
   #drop(track: Track): void {
-    this.#clear(track);
-    this.#tracks.delete(addressOf({ section: track.source.section, slot: track.slot }));
-  }
-
-  #clear(track: Track): void {
     for (let hold = track.first; hold !== undefined; hold = track.first) {
       if (hold instanceof Reservation) this.#reservations.delete(hold);
       this.#remove(track, hold);
     }
+    track.home.tracks.delete(track.slot);
+    this.#trackCount -= 1;
   }
 
   #remove(track: Track, hold: Hold): void {
@@ -356,13 +499,26 @@ export function addressOf({ section, slot }: CounterLocation): number {
 
 /** The chain is an FNV-1a hash. */
 function nameOf(section: SectionId, { slot, id }: Claim): ReservationName {
-  let hash = Math.imul(Math.imul(section, STAMP_STRIDE) + slot, FNV_PRIME);
+  let hash = Math.imul(Math.imul(section, SECTION_STRIDE) + slot, FNV_PRIME);
   for (let at = 0; at < id.length; at++) hash = Math.imul(hash ^ id.charCodeAt(at), FNV_PRIME);
   return { address: addressOf({ section, slot }), id, chain: (hash ^ (hash >>> 16)) & (CHAIN_COUNT - 1) };
 }
 
-function stampIndexOf(section: SectionId, slot: Slot): number {
-  return (Math.imul(section, STAMP_STRIDE) + slot) & STAMP_MASK;
+/** What the tracker knows of one section in one epoch. */
+interface SectionTracks {
+  readonly source: Source;
+  readonly tracks: Map<Slot, Track>;
+  /** Set from a handoff until all that it brought has expired, and the wait of the grant too. */
+  inherited: Inherited | undefined;
+}
+
+/** The parts of SectionHolds that belong to no track. */
+interface Inherited {
+  /** The bucket of the install. */
+  readonly at: Bucket;
+  readonly grant: Bucket;
+  anyPlain: Bucket;
+  readonly plain: Map<Slot, Bucket>;
 }
 
 /** Keeps a counter's stable number at `stable`, or unknown, until `bucket` expires. */
@@ -403,6 +559,11 @@ class Reservation extends Hold implements ReservationName {
     this.seq = seq;
     this.at = at;
     this.lastsMs = lastsMs;
+  }
+
+  /** Whether an earlier owner handed out the number. This owner then promises the writer no time. */
+  get isInherited(): boolean {
+    return this.lastsMs === 0;
   }
 
   /** The writer's remaining time, which is negative as soon as ANY clock says that it is over. */
@@ -470,21 +631,22 @@ class ReservationTable {
 
 /** A counter that has readers or open reservations. Its holds form a linked list in the order of their numbers. */
 class Track {
-  readonly source: Source;
+  readonly home: SectionTracks;
   readonly slot: Slot;
   /** The holds account for every number up to this one. */
   latest: bigint;
   first: Hold | undefined;
   last: Hold | undefined;
   lastPlain: Hold | undefined;
+  hadPlain = false;
   openCount = 0;
   /** `undefined` if no reader has asked recently. */
   readAtMs: number | undefined;
   /** See StabilityTracker.signalOf(). */
   signal = 0;
 
-  constructor(source: Source, slot: Slot, latest: bigint) {
-    this.source = source;
+  constructor(home: SectionTracks, slot: Slot, latest: bigint) {
+    this.home = home;
     this.slot = slot;
     this.latest = latest;
   }

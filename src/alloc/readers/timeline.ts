@@ -3,7 +3,7 @@ import type { SectionId } from '../../model/ids.js';
 import { LeaseWait, shortestMs } from '../../model/lease.js';
 import { stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
 import { diffWindows, type WindowRange } from '../../model/window.js';
-import { rangeAt } from '../counters/owned-sections.js';
+import { firstAfter, rangeAt } from '../counters/owned-sections.js';
 
 /** The timer cuts one write timeout into at most this many buckets. */
 const BUCKETS_PER_TIMEOUT = 256;
@@ -25,8 +25,10 @@ export class Timeline {
   current: Bucket = 1;
   #writeTimeoutMs = writeTimeoutMsOf({});
   #stableAfterMs = 0;
+  /** The write timeout from which the waits follow, or `undefined` before the first table. */
+  #waitedTimeoutMs: number | undefined;
   /** The buckets that have ended but not expired, oldest first. */
-  readonly #waits: { readonly wait: LeaseWait; readonly waitMs: number }[] = [];
+  readonly #waits: { readonly wait: LeaseWait; readonly endedAtMs: number; waitMs: number }[] = [];
   #lastExpired: Bucket = LONG_AGO;
   #lastEndedAt: Instant | undefined;
   #windows: readonly WindowRange[] = [];
@@ -42,11 +44,16 @@ export class Timeline {
   adopt(terms: WriteTerms, windows: readonly WindowRange[], now: Instant): void {
     this.#writeTimeoutMs = writeTimeoutMsOf(terms);
     this.#stableAfterMs = stableAfterMsOf(terms);
+    if (this.#waitedTimeoutMs === undefined) this.#addPast(now);
+    // A set lowers its write timeout only after every writer with the longer one has run out of time.
+    else if (writeTimeoutMsOf(terms) < this.#waitedTimeoutMs)
+      for (const ended of this.#waits) ended.waitMs = Math.min(ended.waitMs, this.#stableAfterMs);
+    this.#waitedTimeoutMs = writeTimeoutMsOf(terms);
     const { removed, added } = diffWindows(this.#windows, windows);
-    // A base of 0 proves that no earlier owner handed out a number, so there is nothing to wait for.
+    // A base of 0 proves that no earlier owner handed out a number, and a quiet release that all of theirs are stable.
     const ranges = newlyGranted(
       removed,
-      added.filter(({ base }) => base > 0n),
+      added.filter(({ base, isQuiet }) => base > 0n && isQuiet !== true),
     );
     this.#windows = windows;
     if (ranges.length === 0) return;
@@ -91,13 +98,38 @@ export class Timeline {
     return this.#grants.findLast(({ ranges }) => rangeAt(ranges, section) !== undefined)?.bucket ?? LONG_AGO;
   }
 
-  #endBucket(now: Instant): void {
+  /** Whether the wait for earlier owners is over in all sections of a range. */
+  isPastGrant(range: Range): boolean {
+    return this.#grants.every(({ bucket, ranges }) => this.isExpired(bucket) || !overlaps(ranges, range));
+  }
+
+  /**
+   * Returns the first bucket that lasts for another `waitMs`, or the current one. Only the monotonic clock counts here,
+   * because it must agree to every expiry and never jumps ahead.
+   */
+  bucketAfter(waitMs: number, now: Instant): Bucket {
+    if (waitMs === 0) return LONG_AGO;
+    const at = this.#waits.findIndex((ended) => ended.endedAtMs + ended.waitMs >= now.monoMs + waitMs);
+    return at < 0 ? this.current : this.#lastExpired + 1 + at;
+  }
+
+  /** Adds the buckets that an older process would have, so that the short waits of a handoff stay short. */
+  #addPast(now: Instant): void {
+    for (let count = 1; count <= BUCKETS_PER_TIMEOUT; count++) this.#endBucket(now, (this.#stableAfterMs * count) / BUCKETS_PER_TIMEOUT);
+  }
+
+  #endBucket(now: Instant, waitMs = this.#stableAfterMs): void {
     // A wait restarts when it sees a backward step. All must see it now, or they would restart one after another.
-    if (shortestMs(this.#lastEndedAt ?? now, now) < 0) for (const { wait, waitMs } of this.#waits) wait.leftMsAt(now, waitMs);
-    this.#waits.push({ wait: new LeaseWait(now), waitMs: this.#stableAfterMs });
+    if (shortestMs(this.#lastEndedAt ?? now, now) < 0) for (const ended of this.#waits) ended.wait.leftMsAt(now, ended.waitMs);
+    this.#waits.push({ wait: new LeaseWait(now), endedAtMs: now.monoMs, waitMs });
     this.#lastEndedAt = now;
     this.current += 1;
   }
+}
+
+/** `ranges` is in section order. */
+function overlaps(ranges: readonly Range[], { firstSection, sectionCount }: Range): boolean {
+  return (ranges[firstAfter(ranges, firstSection)]?.firstSection ?? Infinity) < firstSection + sectionCount;
 }
 
 /** Returns the parts of `windows` that `before` did not have at the same epoch. Both are in section order. */

@@ -331,6 +331,7 @@ export function windowToWire(range: WindowRange): store.WindowRun {
     maxSeq: range.maxSeq,
     leaving: range.leaving,
     nextAllocId: range.next ?? '',
+    isQuiet: range.isQuiet,
     handoff: range.handoff && {
       epoch: BigInt(range.handoff.epoch),
       digest: digestToWire(range.handoff.digest),
@@ -354,6 +355,7 @@ export function windowFromWire(wire: store.WindowRun, layout: SectionLayout): Wi
     maxSeq,
     leaving: wire.leaving,
     ...optional('next', wire.nextAllocId === '' ? undefined : parseAllocId(wire.nextAllocId)),
+    ...optional('isQuiet', wire.isQuiet),
     ...optional('handoff', wire.handoff && handoffFromWire(wire.handoff)),
   };
 }

@@ -2,6 +2,7 @@ import { unreachable } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { splitAddress } from '../../model/address.js';
+import { QUIET_LEVEL } from '../../model/cluster-level.js';
 import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
 import { TableHistory } from '../../model/routing-delta.js';
@@ -217,6 +218,7 @@ async function release(node: StoreNode, request: ReleaseRequest): Promise<Releas
     epoch: epochFromWire(range.epoch),
     trueMax: seqFromWire(range.trueMax),
     ...optional('digest', digestFromWire(range.digest)),
+    ...optional('isQuiet', (range.isQuiet === true && node.state.level >= QUIET_LEVEL) || undefined),
   }));
   const { result } = await node.propose({ type: 'release', ...caller, generation: numberFromWire(request.generation, 'generation'), releases });
   throwRefusal(result);

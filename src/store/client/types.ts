@@ -106,11 +106,12 @@ export function outcomesFromWire(response: wire.RaiseResponse, askedCount: numbe
 }
 
 export function releasesToWire(releases: readonly ReleasedRange[]): wire.ReleasedRun[] {
-  return releases.map(({ firstSection, sectionCount, epoch, trueMax, digest }) => ({
+  return releases.map(({ firstSection, sectionCount, epoch, trueMax, digest, isQuiet }) => ({
     firstSection,
     sectionCount,
     epoch: BigInt(epoch),
     trueMax,
     digest: digestToWire(digest),
+    isQuiet,
   }));
 }

@@ -243,8 +243,8 @@ function auditInfoFromWire({ reason, atUnixMs }: { readonly reason: string; read
   return { reason, atMs: numberFromWire(atUnixMs, 'time') };
 }
 
-function releasedToWire({ firstSection, sectionCount, epoch, trueMax, digest }: ReleasedRange) {
-  return { firstSection, sectionCount, epoch: BigInt(epoch), trueMax, digest: digestToWire(digest) };
+function releasedToWire({ firstSection, sectionCount, epoch, trueMax, digest, isQuiet }: ReleasedRange) {
+  return { firstSection, sectionCount, epoch: BigInt(epoch), trueMax, digest: digestToWire(digest), isQuiet };
 }
 
 function releasedFromWire(range: WireReleasedRange): ReleasedRange {
@@ -254,6 +254,7 @@ function releasedFromWire(range: WireReleasedRange): ReleasedRange {
     epoch: epochFromWire(range.epoch),
     trueMax: seqFromWire(range.trueMax),
     ...optional('digest', digestFromWire(range.digest)),
+    ...optional('isQuiet', range.isQuiet),
   };
 }
 

@@ -196,6 +196,7 @@ function encodeSection(section: Section | undefined): Uint8Array {
     handoffDigest: digestToWire(handoff?.digest),
     handoffAllocId: handoff?.from ?? '',
     isPinned,
+    isQuiet: section.isQuiet,
   }).finish();
   encoded.set(section, fields);
   return fields;
@@ -286,6 +287,7 @@ function sectionFrom(record: SectionRecord): Section {
     next: callerFrom(record.nextAllocId, record.nextIncarnation),
     handoff: handoffFrom(record),
     isPinned: record.isPinned,
+    ...optional('isQuiet', record.isQuiet),
   };
   // Snapshots omit blocks that never had an owner, so a section in epoch 0 must hold no data.
   const isUntouched =

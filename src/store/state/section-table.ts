@@ -18,6 +18,8 @@ export interface Section {
   readonly handoff: Handoff | undefined;
   /** The section is excluded from rebalancing, regardless of its owner. */
   readonly isPinned: boolean;
+  /** The last release was quiet, and at most one grant has followed. */
+  readonly isQuiet?: boolean;
 }
 
 export const UNTOUCHED: Section = {
@@ -187,7 +189,7 @@ export function isSameSection(one: Section | undefined, other: Section | undefin
 
 /** Compares everything that a raise leaves unchanged. */
 function isSameGrant(one: Section, other: Section): boolean {
-  return one.base === other.base && isSamePlacement(one, other) && isSameHandoff(one.handoff, other.handoff);
+  return one.base === other.base && one.isQuiet === other.isQuiet && isSamePlacement(one, other) && isSameHandoff(one.handoff, other.handoff);
 }
 
 /** Compares what the routing table and the arbiter see of a section: everything except its numbers and its digest. */

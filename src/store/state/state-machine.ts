@@ -458,10 +458,19 @@ function mayRelease({ owner, epoch, base, maxSeq }: Section, caller: Caller, ran
  * Retires the epoch. Only here may maxSeq decrease, because the owner has sealed the section and reported the highest
  * number it issued. The same entry commits the counters' digest for the next epoch (allocation rule 15).
  */
-function released(state: StoreState, { owner, epoch, next, isPinned }: Section, { trueMax, digest }: ReleasedRange): Section {
+function released(state: StoreState, { owner, epoch, next, isPinned }: Section, { trueMax, digest, isQuiet }: ReleasedRange): Section {
   assert(owner !== undefined, 'only an owner releases');
   const handoff = digest === undefined ? undefined : { epoch, digest, from: owner.allocId };
-  const unassigned: Section = { owner: undefined, epoch, base: trueMax, maxSeq: trueMax, next: undefined, handoff, isPinned };
+  const unassigned: Section = {
+    owner: undefined,
+    epoch,
+    base: trueMax,
+    maxSeq: trueMax,
+    next: undefined,
+    handoff,
+    isPinned,
+    ...optional('isQuiet', isQuiet),
+  };
   return next !== undefined && state.mayOwn(next) ? grant(state, unassigned, next, trueMax) : unassigned;
 }
 
@@ -481,6 +490,8 @@ function grant(state: StoreState, before: Section, { allocId, incarnation }: Cal
     next: undefined,
     handoff,
     isPinned: before.isPinned,
+    // An owner that did not release may have writers.
+    ...optional('isQuiet', before.owner === undefined ? before.isQuiet : undefined),
   };
 }
 

@@ -405,7 +405,7 @@ export class StoreState {
     return merged;
   }
 
-  #windowOf({ epoch, base, maxSeq, next, handoff }: Section, first: number, sectionCount: number): WindowRange {
+  #windowOf({ epoch, base, maxSeq, next, handoff, isQuiet }: Section, first: number, sectionCount: number): WindowRange {
     const window: { -readonly [Field in keyof WindowRange]: WindowRange[Field] } = {
       firstSection: toSectionId(first),
       sectionCount,
@@ -416,6 +416,7 @@ export class StoreState {
     };
     // Spreads would take most of the time of a reply with thousands of windows.
     if (next !== undefined) window.next = next.allocId;
+    if (isQuiet === true) window.isQuiet = true;
     if (handoff === undefined) return window;
     const fromAddress = this.#allocs.get(handoff.from)?.address;
     window.handoff = fromAddress === undefined ? handoff : { epoch: handoff.epoch, digest: handoff.digest, from: handoff.from, fromAddress };
@@ -462,6 +463,7 @@ function isAlikeWindow(one: Section, other: Section): boolean {
     one.base === other.base &&
     one.maxSeq === other.maxSeq &&
     one.next?.allocId === other.next?.allocId &&
+    one.isQuiet === other.isQuiet &&
     isSameHandoff(one.handoff, other.handoff)
   );
 }

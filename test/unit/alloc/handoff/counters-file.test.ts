@@ -47,6 +47,16 @@ describe('CountersFile', () => {
   });
   afterEach(() => rmSync(dir, { recursive: true }));
 
+  it('keeps what readers must wait for', async () => {
+    const tracked = [
+      { slot: 0 as Slot, stable: undefined, waitMs: 3, id: undefined },
+      { slot: 0 as Slot, stable: 0n, waitMs: 4, id: 'key\xffid' },
+    ];
+    const holds = { grantMs: 1, anyPlainMs: 2, tracked, plain: [{ waitMs: 5, slots: [1024 as Slot] }] };
+    await file.save([{ ...all[0]!, holds }, all[1]!], CLUSTER);
+    expect((await load()).map((section) => section.holds)).to.deep.equal([holds, undefined]);
+  });
+
   it('gives back what was saved, digests included', async () => {
     expect(await load()).to.deep.equal([]);
     expect(await file.save(all, CLUSTER)).to.equal(readFileSync(path).length);

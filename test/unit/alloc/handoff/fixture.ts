@@ -329,7 +329,7 @@ export class HandoffFixture {
           try {
             handlers.onPages(chunk.pages);
             handlers.onSealed(
-              chunk.sealed.map(({ section, epoch, defaultSeq, trueMax, digest }) => ({ section, epoch, defaultSeq, trueMax, digest })),
+              chunk.sealed.map(({ section, epoch, defaultSeq, trueMax, digest, holds }) => ({ section, epoch, defaultSeq, trueMax, digest, holds })),
             );
           } catch (error) {
             fail(error);

@@ -53,6 +53,14 @@ describe('Releaser', () => {
     });
   });
 
+  it('keeps a quiet section apart from its neighbours', () => {
+    const ranges = toRanges([sealed(0), sealed(1), sealed(2)], ({ firstSection }) => firstSection < 2);
+    expect(ranges.map(({ sectionCount, isQuiet }) => [sectionCount, isQuiet])).to.deep.equal([
+      [2, true],
+      [1, undefined],
+    ]);
+  });
+
   it('releases more sections than an argument list can hold, in bounded requests', async () => {
     const idle = Array.from({ length: 150_000 }, (_, at) => ({
       firstSection: (2 * at) as SectionId,

@@ -1,5 +1,7 @@
 import { expect } from 'chai';
-import { STABILITY_LIMITS, StabilityTracker, STAMP_MASK, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
+import { holdsFromWire, holdsToWire } from '../../../../src/alloc/handoff/holds.js';
+import { CHAIN_MASK } from '../../../../src/alloc/readers/plain-log.js';
+import { STABILITY_LIMITS, StabilityTracker, TRACK_IDLE_MS } from '../../../../src/alloc/readers/stability.js';
 import { LONG_AGO, Timeline } from '../../../../src/alloc/readers/timeline.js';
 import type { Epoch, SectionId, Seq, Slot } from '../../../../src/model/ids.js';
 import { stableAfterMsOf } from '../../../../src/model/stable.js';
@@ -11,8 +13,8 @@ const DRIFT = 0.2;
 const TERMS = { writeTimeoutMs: 1_000, driftPpm: DRIFT * 1e6, marginMs: 1 };
 const STABLE_AFTER_MS = stableAfterMsOf(TERMS);
 const SECTION = 3 as SectionId;
-/** The last shares its stamp with the first. */
-const SLOTS = [0, 1, 2, STAMP_MASK + 1];
+/** The last shares its chain of plain numbers with the first. */
+const SLOTS = [0, 1, 2, CHAIN_MASK + 1];
 
 describe('StabilityTracker', () => {
   it('never passes a record that can still commit in time, in random histories', () => {
@@ -21,13 +23,78 @@ describe('StabilityTracker', () => {
     expect(promptCount, 'answers that were ahead of time alone').to.be.above(1_000);
   });
 
-  it('drops the reservations of a counter at its limit, holds stable back, and rejects no write', () => {
+  it('treats reservations beyond the limit of a counter as plain numbers, and rejects no write', () => {
     const owner = new Owner({ openPerCounterMax: 2 });
     owner.stable(0);
     expect(['a', 'b', 'c'].map((id) => owner.reserve(0, id).seq)).to.deep.equal([1n, 2n, 3n]);
-    expect(['a', 'b', 'c'].map((id) => owner.settle(0, id))).to.deep.equal(['unknown', 'unknown', 'inTime']);
-    expect(owner.stats).to.include({ openCount: 0, droppedCount: 2 });
+    expect(['a', 'b', 'c'].map((id) => owner.settle(0, id))).to.deep.equal(['inTime', 'inTime', 'unknown']);
+    expect(owner.stats).to.include({ openCount: 0, droppedCount: 1 });
+    expect(owner.stable(0).stable).to.equal(2n);
     expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
+  });
+
+  for (const limits of [{ openPerCounterMax: 2 }, { openMax: 1 }, { openMax: 0, plainHoldsMax: 0 }, { openMax: 0, plainMax: 1 }]) {
+    it(`advances through recurring bursts, with limits of ${JSON.stringify(limits)}`, () => {
+      const owner = new Owner(limits);
+      for (let burst = 0; burst < 20; burst++) {
+        for (let write = 0; write < 5; write++) owner.reserve(0, `${burst}/${write}`);
+        // A burst trails by two waits at most, which is less than seven bursts.
+        expect(Number(owner.stable(0).stable ?? 0n)).to.be.at.least(5 * (burst - 7));
+        for (let step = 0; step < 10; step++) owner.pass(50);
+      }
+    });
+  }
+
+  it('advances for a reader that polls rarely beside a steady flow of plain numbers', () => {
+    const owner = new Owner();
+    const answers = [1, 2, 3].map(() => {
+      for (let ms = 0; ms < 2 * TRACK_IDLE_MS; ms += 1_000) {
+        owner.next(0);
+        owner.pass(1_000);
+      }
+      return owner.stable(0).stable;
+    });
+    expect(answers).to.deep.equal([undefined, 120n, 240n]);
+  });
+
+  it('forgets idle counters, and those with plain numbers when it needs their room', () => {
+    const owner = new Owner({ tracksMax: 10 });
+    const trackedAfterIdling = (slots: readonly number[]): number => {
+      for (const slot of slots) owner.stable(slot);
+      for (let round = 0; round < 3; round++) owner.pass(TRACK_IDLE_MS);
+      return owner.stats.trackedCount;
+    };
+    const slots = Array.from({ length: 10 }, (_, slot) => slot);
+    expect(trackedAfterIdling(slots)).to.equal(0);
+    for (const slot of slots) owner.next(slot);
+    expect(trackedAfterIdling(slots)).to.equal(9);
+  });
+
+  it('answers every first reader at once beside 30,000 plain numbers a second on other counters', () => {
+    const [tracker, clock, random] = [new StabilityTracker(), new VirtualClock(), new SeededRandom(1)];
+    tracker.timeline.adopt({}, [], clock.now());
+    for (let tick = 0; tick < 150; tick++) {
+      for (let count = 0; count < 3_000; count++) tracker.stamp(random.below(256) as SectionId, (1_000 + random.below(200_000)) as Slot);
+      clock.advance(100);
+      tracker.tick(clock.now());
+    }
+    const source = { section: SECTION, epoch: 1 as Epoch, isLost: false, current: () => ({ seq: 1n as Seq, exact: true }) };
+    const slots = Array.from({ length: 1_000 }, (_, slot) => slot as Slot);
+    expect(slots.filter((slot) => tracker.stabilityOf(source, slot, clock.now()).stable !== 1n)).to.deep.equal([]);
+  });
+
+  it('shortens its waits when the write timeout falls, but not when the margin does', () => {
+    for (const [change, waitMs] of [
+      [{ writeTimeoutMs: 100 }, 150],
+      [{ driftPpm: 0, marginMs: 0 }, STABLE_AFTER_MS],
+    ] as const) {
+      const owner = new Owner();
+      owner.reserve(0, 'a');
+      owner.pass(50);
+      Object.assign(owner.terms, change);
+      owner.adopt();
+      expect(owner.msUntilStable(0)).to.be.within(waitMs, waitMs + 100);
+    }
   });
 
   it('bounds open reservations, ended ones and tracked counters', () => {
@@ -119,10 +186,83 @@ describe('StabilityTracker', () => {
   });
 });
 
+describe('StabilityTracker after a handoff', () => {
+  it('knows the stable numbers at once, and holds only what was open', () => {
+    const owner = new Owner();
+    for (const slot of [0, 1]) {
+      owner.reserve(slot, 'a');
+      owner.settle(slot, 'a');
+    }
+    owner.reserve(1, 'b');
+    owner.next(2);
+    owner.stable(3);
+    owner.next(3);
+    owner.handOff();
+    expect([0, 1, 2, 3].map((slot) => owner.stable(slot).stable)).to.deep.equal([1n, 1n, undefined, 0n]);
+  });
+
+  it('frees an inherited reservation, but promises its writer no time and gives no verdict', () => {
+    const owner = new Owner();
+    for (const id of ['a', 'b']) owner.reserve(0, id);
+    owner.handOff();
+    expect(owner.reserve(0, 'a')).to.include({ seq: 1n, lastsMs: 0 });
+    expect([owner.settle(0, 'a', { seq: 1n }), owner.settle(0, 'b', { cancel: true })]).to.deep.equal(['unknown', 'late']);
+    expect(owner.stable(0).stable).to.equal(2n);
+  });
+
+  it('holds an inherited reservation that it has no room for', () => {
+    const owner = new Owner({ tracksMax: 0 });
+    owner.reserve(0, 'a');
+    owner.handOff({ meanwhile: () => Object.assign(owner.limits, { openMax: 0 }) });
+    expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 100);
+  });
+
+  it('passes on the rest of the wait after a crash', () => {
+    const owner = new Owner();
+    owner.reserve(0, 'a');
+    owner.takeOver({ isNewProcess: true });
+    owner.pass(500);
+    owner.handOff();
+    expect(owner.stable(0).stable).to.equal(undefined);
+    expect(owner.msUntilStable(0)).to.be.within(STABLE_AFTER_MS - 500, STABLE_AFTER_MS - 400);
+  });
+
+  it('does not renew a wait, however often the section moves to a new process', () => {
+    const owner = new Owner();
+    owner.reserve(0, 'a');
+    owner.next(1);
+    let ms = 0;
+    for (; ms < 60_000 && [0, 1].some((slot) => owner.stable(slot).stable !== 1n); ms += 50) {
+      owner.pass(50);
+      if (ms % 200 === 0) owner.handOff();
+    }
+    expect(ms).to.be.within(STABLE_AFTER_MS, STABLE_AFTER_MS + 200);
+  });
+
+  for (const [side, plainCount] of [
+    ['sender', 5],
+    ['receiver', 1],
+  ] as const) {
+    it(`holds all counters without readers if the ${side} cannot list the plain numbers`, () => {
+      const owner = new Owner({ plainMax: side === 'sender' ? 2 : 0 });
+      for (const slot of [0, 1]) {
+        owner.reserve(slot, 'a');
+        owner.settle(slot, 'a');
+      }
+      owner.stable(0);
+      for (let count = 0; count < plainCount; count++) owner.next(2 + count);
+      for (let count = 0; count < 2; count++) owner.handOff();
+      expect([1, 2].map((slot) => owner.stable(slot).stable)).to.deep.equal([undefined, undefined]);
+      if (side === 'sender') expect(owner.stable(0).stable).to.equal(1n);
+    });
+  }
+});
+
 describe('Timeline', () => {
   it('knows when each section got its epoch, however ranges split and merge', () => {
     const [random, timeline, now] = [new SeededRandom(1), new Timeline(), new VirtualClock().now()];
     const sections = Array.from({ length: 12 }, () => ({ epoch: 0, grant: LONG_AGO }));
+    timeline.adopt(TERMS, [], now);
     for (let round = 0; round < 200; round++) {
       const windows: WindowRange[] = [];
       for (const [index, section] of sections.entries()) {
@@ -147,15 +287,15 @@ function windowOf(section: number, epoch: number, base = 1n): WindowRange {
 class Owner {
   readonly clock = new VirtualClock();
   readonly terms = { ...TERMS };
-  readonly #limits: typeof STABILITY_LIMITS;
+  readonly limits: typeof STABILITY_LIMITS;
   readonly #seqs = new Map<number, bigint>();
   #tracker: StabilityTracker;
   #base = 0n;
   #source = this.#sourceOf(1);
 
   constructor(limits: Partial<typeof STABILITY_LIMITS> = {}) {
-    this.#limits = { ...STABILITY_LIMITS, ...limits };
-    this.#tracker = new StabilityTracker(this.#limits);
+    this.limits = { ...STABILITY_LIMITS, ...limits };
+    this.#tracker = new StabilityTracker(this.limits);
     this.adopt();
   }
 
@@ -164,18 +304,29 @@ class Owner {
   }
 
   adopt(): void {
-    this.#tracker.timeline.adopt(this.terms, [windowOf(SECTION, this.#source.epoch, this.#base)], this.clock.now());
+    this.#tracker.timeline.adopt(this.terms, [windowOf(SECTION, this.#source.epoch, BigInt(this.#source.epoch - 1))], this.clock.now());
     this.#tracker.forgetLost();
   }
 
   /** Starts the next epoch, in a new process or in this one. */
   takeOver({ isNewProcess }: { readonly isNewProcess: boolean }): void {
-    if (isNewProcess) this.#tracker = new StabilityTracker(this.#limits);
+    if (isNewProcess) this.#tracker = new StabilityTracker(this.limits);
     this.#source.isLost = true;
     this.#source = this.#sourceOf(this.#source.epoch + 1);
     this.#base += 10_000n;
     this.#seqs.clear();
     this.adopt();
+  }
+
+  /** Starts the next epoch with the counters and holds of this one. `meanwhile` runs between the seal and the install. */
+  handOff({ isNewProcess = true, meanwhile = (): void => undefined } = {}): void {
+    const holds = holdsToWire(this.#tracker.holdsOf(this.#source, this.clock.now()));
+    meanwhile();
+    if (isNewProcess) this.#tracker = new StabilityTracker(this.limits);
+    this.#source.isLost = true;
+    this.#source = this.#sourceOf(this.#source.epoch + 1);
+    this.adopt();
+    this.#tracker.install(this.#source, holdsFromWire(holds), this.clock.now());
   }
 
   next(slot: number): bigint {
@@ -234,7 +385,7 @@ interface Write {
   isSettled: boolean;
 }
 
-/** Random writers, readers, takeovers and clock faults against one owner, judged in true time. */
+/** Random writers, readers, takeovers, handoffs and clock faults against one owner, judged in true time. */
 class History {
   readonly #seed: number;
   readonly #random: SeededRandom;
@@ -259,8 +410,10 @@ class History {
     const owner = this.#owner;
     for (let step = 0; step < 500; step++) this.#step();
     for (let round = 0; round < 3; round++) owner.pass(TRACK_IDLE_MS);
-    expect(owner.stats, `seed ${this.#seed}`).to.include({ openCount: 0, trackedCount: 0 });
+    expect(owner.stats.openCount, `seed ${this.#seed}`).to.equal(0);
     for (const slot of SLOTS) expect(owner.msUntilStable(slot), `seed ${this.#seed}`).to.equal(0);
+    owner.takeOver({ isNewProcess: false });
+    expect(owner.stats.trackedCount, `seed ${this.#seed}`).to.equal(0);
     return this.#promptCount;
   }
 
@@ -270,7 +423,8 @@ class History {
     if (dice < 40) this.#write(random.pick(SLOTS));
     else if (dice < 90) this.#settle();
     else if (dice < 150) this.#read(random.pick(SLOTS));
-    else if (dice < 197) this.#pass(random.below(random.pick([20, 200, 900])));
+    else if (dice < 190) this.#pass(random.below(random.pick([20, 200, 900])));
+    else if (dice < 197) owner.handOff({ isNewProcess: random.chance(0.5), meanwhile: () => this.#pass(random.pick([0, 0, 20, 900])) });
     else if (dice === 197) owner.takeOver({ isNewProcess: random.chance(0.5) });
     else if (dice === 198) owner.clock.jumpWall(random.pick([-5_000, -300, 5_000]));
     else {

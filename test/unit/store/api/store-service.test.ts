@@ -149,7 +149,17 @@ describe('StoreService', () => {
       const { lease, assignment } = await renew();
       expect(lease).to.deep.equal({ ...INIT.lease, waitMs: 3184 });
       expect(assignment?.windows).to.deep.equal([
-        { firstSection: 0, sectionCount: 70, epoch: 1n, base: 0n, maxSeq: 100n, leaving: false, nextAllocId: '', handoff: undefined },
+        {
+          firstSection: 0,
+          sectionCount: 70,
+          epoch: 1n,
+          base: 0n,
+          maxSeq: 100n,
+          leaving: false,
+          nextAllocId: '',
+          handoff: undefined,
+          isQuiet: undefined,
+        },
       ]);
       expect((await renew({ routingVersion: versionToWire(node.state.version) })).assignment).to.equal(undefined);
       expect(authority.identityOf).to.deep.equal([A.incarnation, A.incarnation]);
@@ -278,6 +288,15 @@ describe('StoreService', () => {
     it('writes a drain to the log once, however often the AllocSvr polls', async () => {
       for (let poll = 0; poll < 3; poll++) await channel.call(Store.drain, A, CALL);
       expect(node.proposed.map(({ type }) => type)).to.deep.equal(['drain']);
+    });
+
+    it('marks sections as quiet only from cluster level 3', async () => {
+      node.store.assign(A, 0, 2);
+      node.state.setLevel(2);
+      await release({ isQuiet: true });
+      node.state.setLevel(3);
+      await release({ firstSection: 1, isQuiet: true });
+      expect([0, 1].map((section) => node.store.section(section).isQuiet)).to.deep.equal([undefined, true]);
     });
 
     it('answer with what became of it', async () => {

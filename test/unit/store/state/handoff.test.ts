@@ -78,6 +78,19 @@ describe('state machine: hand-off', () => {
     expect(store.section(0)).to.deep.include({ owner: undefined, epoch: toEpoch(2), base: toSeq(1037n), handoff: undefined });
   });
 
+  it('keeps a quiet section apart from its neighbour, over a restart but not over a forced recovery', () => {
+    const store = TestReplica.with(A, B);
+    store.assign(A, 0, 2);
+    store.release(A, { ...releaseOf(0, 1, 37n), isQuiet: true });
+    store.release(A, releaseOf(1, 1, 37n));
+    store.assign(B, 0, 2);
+    store.restart();
+    expect(store.state.windowsOf(B).map(({ isQuiet }) => isQuiet)).to.deep.equal([true, undefined]);
+    const member = { id: 1, name: 's1', nodeUuid: 'e'.repeat(32), peerAddress: 'p:1', address: 'h:1' };
+    recoverState(store.state, { generation: GENERATION + 1, bump: 1000n, member });
+    expect(store.section(0).isQuiet).to.equal(undefined);
+  });
+
   it('is one section alone: a digest for a run of several is refused', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 2);

@@ -85,7 +85,46 @@ export interface SealedSection {
   /** SHA-256 of the counters, 32 bytes. Empty if no page was ever used, in which case every counter equals true_max. */
   digest: Buffer;
   /** The number of slots of a key section. It is set only in a counters file, and never for a uid section. */
-  keySlotCount?: number | undefined;
+  keySlotCount?:
+    | number
+    | undefined;
+  /** What readers must still wait for. If absent, the successor knows no stable number for the write timeout. */
+  holds?: SectionHolds | undefined;
+}
+
+/**
+ * What held the stable numbers of a section back when it was sealed. The successor counts each wait from the moment
+ * when it installs the counters.
+ */
+export interface SectionHolds {
+  /** The rest of the sender's own wait for the numbers of earlier owners. */
+  grantMs: number;
+  /** The wait for plain numbers that `plain` omits. It applies to every counter that `tracked` does not name. */
+  anyPlainMs: number;
+  /** The holds of counters with readers or open reservations, in the order of their numbers. */
+  tracked: Hold[];
+  /** The counters with recent plain numbers. */
+  plain: PlainSlots[];
+}
+
+export interface Hold {
+  /** The counter's position in its section. */
+  slot: number;
+  /** The counter's stable number during the wait. Absent if it is not known. */
+  stable?:
+    | bigint
+    | undefined;
+  /** The remaining wait. */
+  waitMs: number;
+  /** Set if the hold is the reservation of the number after `stable`. For a key it is the key, the byte 0xff and the id. */
+  id?: Buffer | undefined;
+}
+
+export interface PlainSlots {
+  /** The remaining wait for the last plain number of these counters. */
+  waitMs: number;
+  /** The counters' positions in their section. */
+  slots: number[];
 }
 
 function createBasePullRequest(): PullRequest {
@@ -446,7 +485,15 @@ export const CounterPage: MessageFns<CounterPage> = {
 };
 
 function createBaseSealedSection(): SealedSection {
-  return { section: 0, epoch: 0n, defaultSeq: 0n, trueMax: 0n, digest: Buffer.alloc(0), keySlotCount: undefined };
+  return {
+    section: 0,
+    epoch: 0n,
+    defaultSeq: 0n,
+    trueMax: 0n,
+    digest: Buffer.alloc(0),
+    keySlotCount: undefined,
+    holds: undefined,
+  };
 }
 
 export const SealedSection: MessageFns<SealedSection> = {
@@ -477,6 +524,9 @@ export const SealedSection: MessageFns<SealedSection> = {
     }
     if (message.keySlotCount !== undefined) {
       writer.uint32(48).uint32(message.keySlotCount);
+    }
+    if (message.holds !== undefined) {
+      SectionHolds.encode(message.holds, writer.uint32(58).fork()).join();
     }
     return writer;
   },
@@ -541,6 +591,246 @@ export const SealedSection: MessageFns<SealedSection> = {
 
             message.keySlotCount = reader.uint32();
             continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.holds = SectionHolds.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSectionHolds(): SectionHolds {
+  return { grantMs: 0, anyPlainMs: 0, tracked: [], plain: [] };
+}
+
+export const SectionHolds: MessageFns<SectionHolds> = {
+  encode(message: SectionHolds, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.grantMs !== 0) {
+      writer.uint32(8).uint32(message.grantMs);
+    }
+    if (message.anyPlainMs !== 0) {
+      writer.uint32(16).uint32(message.anyPlainMs);
+    }
+    for (const v of message.tracked) {
+      Hold.encode(v!, writer.uint32(26).fork()).join();
+    }
+    for (const v of message.plain) {
+      PlainSlots.encode(v!, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SectionHolds {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSectionHolds();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.grantMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.anyPlainMs = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.tracked.push(Hold.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.plain.push(PlainSlots.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseHold(): Hold {
+  return { slot: 0, stable: undefined, waitMs: 0, id: undefined };
+}
+
+export const Hold: MessageFns<Hold> = {
+  encode(message: Hold, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slot !== 0) {
+      writer.uint32(8).uint32(message.slot);
+    }
+    if (message.stable !== undefined) {
+      if (BigInt.asUintN(64, message.stable) !== message.stable) {
+        throw new globalThis.Error("value provided for field message.stable of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.stable);
+    }
+    if (message.waitMs !== 0) {
+      writer.uint32(24).uint32(message.waitMs);
+    }
+    if (message.id !== undefined) {
+      writer.uint32(34).bytes(message.id);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Hold {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseHold();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.slot = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.stable = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.waitMs = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.id = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePlainSlots(): PlainSlots {
+  return { waitMs: 0, slots: [] };
+}
+
+export const PlainSlots: MessageFns<PlainSlots> = {
+  encode(message: PlainSlots, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.waitMs !== 0) {
+      writer.uint32(8).uint32(message.waitMs);
+    }
+    if (message.slots.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.slots) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PlainSlots {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePlainSlots();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.waitMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.slots.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.slots.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {

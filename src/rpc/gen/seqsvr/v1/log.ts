@@ -465,6 +465,8 @@ export interface SectionRecord {
   handoffAllocId: string;
   /** If true, the sections are excluded from rebalancing, regardless of their owner. */
   isPinned: boolean;
+  /** If true, the last release was quiet, and at most one grant has followed. Set only from cluster level 3. */
+  isQuiet?: boolean | undefined;
 }
 
 /** The stored form of a member. The first five fields match MemberCommand. */
@@ -3219,6 +3221,7 @@ function createBaseSectionRecord(): SectionRecord {
     handoffDigest: Buffer.alloc(0),
     handoffAllocId: "",
     isPinned: false,
+    isQuiet: undefined,
   };
 }
 
@@ -3271,6 +3274,9 @@ export const SectionRecord: MessageFns<SectionRecord> = {
     }
     if (message.isPinned !== false) {
       writer.uint32(96).bool(message.isPinned);
+    }
+    if (message.isQuiet !== undefined) {
+      writer.uint32(112).bool(message.isQuiet);
     }
     return writer;
   },
@@ -3382,6 +3388,14 @@ export const SectionRecord: MessageFns<SectionRecord> = {
             }
 
             message.isPinned = reader.bool();
+            continue;
+          }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.isQuiet = reader.bool();
             continue;
           }
         }

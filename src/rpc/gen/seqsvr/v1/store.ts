@@ -201,6 +201,8 @@ export interface WindowRun {
     | undefined;
   /** The successor, if `leaving` is set. */
   nextAllocId: string;
+  /** If true, the previous epoch was released as quiet, so readers need not wait for its writers. */
+  isQuiet?: boolean | undefined;
 }
 
 export interface WatchRequest {
@@ -274,6 +276,8 @@ export interface ReleasedRun {
   trueMax: bigint;
   /** SHA-256 of the counters, 32 bytes; allowed only for a single section. Empty: no counters to hand off. */
   digest: Buffer;
+  /** If true, the epoch had no counters, and every number of earlier epochs is stable. Ignored below cluster level 3. */
+  isQuiet?: boolean | undefined;
 }
 
 export interface ReleaseResponse {
@@ -1275,6 +1279,7 @@ function createBaseWindowRun(): WindowRun {
     leaving: false,
     handoff: undefined,
     nextAllocId: "",
+    isQuiet: undefined,
   };
 }
 
@@ -1312,6 +1317,9 @@ export const WindowRun: MessageFns<WindowRun> = {
     }
     if (message.nextAllocId !== "") {
       writer.uint32(66).string(message.nextAllocId);
+    }
+    if (message.isQuiet !== undefined) {
+      writer.uint32(80).bool(message.isQuiet);
     }
     return writer;
   },
@@ -1391,6 +1399,14 @@ export const WindowRun: MessageFns<WindowRun> = {
             }
 
             message.nextAllocId = reader.string();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.isQuiet = reader.bool();
             continue;
           }
         }
@@ -1862,7 +1878,7 @@ export const ReleaseRequest: MessageFns<ReleaseRequest> = {
 };
 
 function createBaseReleasedRun(): ReleasedRun {
-  return { firstSection: 0, sectionCount: 0, epoch: 0n, trueMax: 0n, digest: Buffer.alloc(0) };
+  return { firstSection: 0, sectionCount: 0, epoch: 0n, trueMax: 0n, digest: Buffer.alloc(0), isQuiet: undefined };
 }
 
 export const ReleasedRun: MessageFns<ReleasedRun> = {
@@ -1887,6 +1903,9 @@ export const ReleasedRun: MessageFns<ReleasedRun> = {
     }
     if (message.digest.length !== 0) {
       writer.uint32(42).bytes(message.digest);
+    }
+    if (message.isQuiet !== undefined) {
+      writer.uint32(48).bool(message.isQuiet);
     }
     return writer;
   },
@@ -1942,6 +1961,14 @@ export const ReleasedRun: MessageFns<ReleasedRun> = {
             }
 
             message.digest = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isQuiet = reader.bool();
             continue;
           }
         }
