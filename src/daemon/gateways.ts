@@ -32,8 +32,8 @@ const OPENERS: Readonly<Record<GatewayKey, (address: string, host: GatewayHost) 
     telemetry?.watchGateway(gateway);
     return gateway;
   },
-  redisListen: async (address, { context: { clock, random, fail }, security, telemetry }) => {
-    const gateway = await RedisGateway.start({ address, clock, random, security: security.callers, onBug: fail });
+  redisListen: async (address, { context: { clock, fail }, security, telemetry }) => {
+    const gateway = await RedisGateway.start({ address, clock, security: security.callers, onBug: fail });
     telemetry?.watchRedis(gateway);
     return gateway;
   },

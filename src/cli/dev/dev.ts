@@ -144,7 +144,7 @@ async function runCluster(
     targets: () => portsOf(httpListenerOf),
   });
   // It runs in this process, so that its connections outlive every node.
-  const redis = await RedisGateway.start({ address: `127.0.0.1:${ports[REDIS] ?? 0}`, clock, random: systemRandom, onBug });
+  const redis = await RedisGateway.start({ address: `127.0.0.1:${ports[REDIS] ?? 0}`, clock, onBug });
   const client = SeqClient.lazy({ endpoints: stores, onWarning: () => undefined });
   redis.serve({ client, table: () => undefined, charge: () => undefined });
   output.out(`starting ${record.stores} stores and ${options.allocs} AllocSvrs on ${options.data}\n`);

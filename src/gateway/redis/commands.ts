@@ -1,6 +1,7 @@
 import { SeqError, show } from '../../base/errors.js';
 import { COUNTER_COMMANDS } from './counter-commands.js';
 import type { Words } from './parser.js';
+import { RECORD_COMMANDS } from './record-commands.js';
 import { array, bulk, bulkBytes, errorLine, integer, OK, type Reply } from './reply.js';
 import type { Command, Session } from './session.js';
 
@@ -29,7 +30,7 @@ const HANDSHAKE_COMMANDS: Readonly<Record<string, Command>> = {
 };
 
 /** All commands, by their name in upper case. The connection itself handles MULTI, EXEC, DISCARD, RESET and QUIT. */
-export const COMMANDS: ReadonlyMap<string, Command> = new Map(Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS }));
+export const COMMANDS: ReadonlyMap<string, Command> = new Map(Object.entries({ ...HANDSHAKE_COMMANDS, ...COUNTER_COMMANDS, ...RECORD_COMMANDS }));
 
 /** The commands of Redis that callers may expect of a counter, with the reason why it cannot work and the cure. */
 const REFUSALS: ReadonlyMap<string, string> = new Map(

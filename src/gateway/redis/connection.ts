@@ -95,6 +95,7 @@ export class RedisConnection implements Served, PipelineHost {
   destroy(): void {
     this.#state = 'closing';
     this.#socket.destroy();
+    this.#session.isClosed = true;
     this.#session.end();
     this.#charge(0);
   }
@@ -102,7 +103,8 @@ export class RedisConnection implements Served, PipelineHost {
   /** Called at regular intervals. Closes the connection if its client has kept it waiting for too long. */
   check(): void {
     this.#session.forgetCaller();
-    const isWaiting = this.#socket.writableLength > 0 || (this.#needsInput && this.#parser.unreadBytes > 0) || this.#chargedBytes > 0;
+    const isIncomplete = this.#needsInput && (this.#parser.unreadBytes > 0 || this.#chargedBytes > 0);
+    const isWaiting = isIncomplete || this.#socket.writableLength > 0;
     this.#lateCheckCount = isWaiting ? this.#lateCheckCount + 1 : 0;
     if (this.#lateCheckCount <= this.#host.limits.lateChecksMax) return;
     this.#host.stats.lateCount += 1;

@@ -1,6 +1,5 @@
 import type { Socket } from 'node:net';
 import { every, nextTurn } from '../../base/clock.js';
-import type { Random } from '../../base/random.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { UnderWay } from '../../base/under-way.js';
 import { Listener, type ListenerStats, type PortOptions } from '../../rpc/server/listener.js';
@@ -13,7 +12,6 @@ import { REDIS_LIMITS, type RedisLimits } from './limits.js';
 export interface RedisGatewayOptions extends PortOptions {
   /** TLS and access control, as on the other ports. `undefined` means plaintext and unrestricted access. */
   readonly security?: ServerSecurity | undefined;
-  readonly random: Random;
   /** Called when a command fails with an unexpected error. */
   readonly onBug: (error: unknown) => void;
   /** For tests. Default: REDIS_LIMITS. */
@@ -29,14 +27,13 @@ export class RedisGateway implements Gateway {
   #stopChecks: (() => void) | undefined;
 
   private constructor(options: RedisGatewayOptions) {
-    const { clock, random, security, onBug } = options;
+    const { clock, security, onBug } = options;
     const limits = { ...REDIS_LIMITS, ...options.limits };
     this.#host = {
       backend: undefined,
       authenticator: security?.authenticator,
       callOptions: { timeoutMs: limits.holdMs },
       clock,
-      random,
       limits,
       onBug,
       queue: new FairQueue({ nowMs: () => clock.nowMs(), defer: nextTurn }, { msPerTurn: limits.msPerTurn }),

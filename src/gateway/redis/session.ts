@@ -1,6 +1,5 @@
 import type { Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
-import type { Random } from '../../base/random.js';
 import type { CallOptions } from '../../client/client.js';
 import { type Cost, OPERATIONS, type OperationType } from '../../model/operation.js';
 import { authorize, type Principal } from '../../rpc/auth/access.js';
@@ -31,9 +30,8 @@ export interface SessionHost {
   readonly backend: Backend | undefined;
   /** `undefined` without TLS, where access is unrestricted. */
   readonly authenticator: Authenticator | undefined;
-  readonly random: Random;
   /** The options of a forwarded call, which hold it through a takeover. */
-  readonly callOptions: CallOptions & { readonly timeoutMs: number };
+  readonly callOptions: CallOptions;
 }
 
 /** What a connection's commands know about their caller. */
@@ -49,6 +47,8 @@ export class Session {
   roundsIntegers = false;
   /** Whether a command has asked for a counter. Health checks never do. */
   hasCalled = false;
+  /** Set once no reply can reach the client. */
+  isClosed = false;
   readonly #address: string;
   #credentials: CallerCredentials;
   /** `undefined` until the credentials are checked (again). */

@@ -11,8 +11,10 @@ import { LAST_UID, type Server, SERVERS } from './servers.js';
 
 type WithoutCounter<Each> = Each extends unknown ? Omit<Each, 'counter'> : never;
 /** An operation, and the fields of its answer as text or the code of its error. */
-type Step = readonly [WithoutCounter<Operation<Name>>, Readonly<Record<string, string>> | string];
+type Step = readonly [WithoutCounter<Operation<Name>>, Readonly<Record<string, string>> | string, typeof RAW?];
 
+/** Marks a step that needs an id of the caller's choice or a duration, which a protocol with tickets keeps to itself. */
+const RAW = 'raw';
 const INVALID = 'INVALID_ARGUMENT';
 const next = (count = 1, floor = 0n) => ({ type: 'next', count, floor }) as const;
 const current = (floor = 0n) => ({ type: 'current', floor }) as const;
@@ -45,15 +47,15 @@ const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
   reserve: [
     [reserve('\u00e9'.repeat(64)), { seq: '1' }],
     [reserve('other', 1n), { seq: '2' }],
-    [reserve('\u00e9'.repeat(64)), { seq: '1' }],
-    [reserve('\u00e9'.repeat(65)), INVALID],
+    [reserve('\u00e9'.repeat(64)), { seq: '1' }, RAW],
+    [reserve('\u00e9'.repeat(65)), INVALID, RAW],
   ],
   settle: [
     [settle('a'), { outcome: 'unknown' }],
     [reserve('a'), { seq: '1' }],
     [settle('a'), { outcome: 'inTime' }],
     [settle('a'), { outcome: 'inTime' }],
-    [reserve('a'), { seq: '1', lastsMs: '0' }],
+    [reserve('a'), { seq: '1', lastsMs: '0' }, RAW],
     [settle(''), INVALID],
     [reserve('b'), { seq: '2' }],
     [settle('b', { seq: 1n }), { outcome: 'unknown' }],
@@ -63,12 +65,13 @@ const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
     [settle('b', { seq: 2n, cancel: true }), { outcome: 'late' }],
     [stable(), { stable: '2' }],
     [settle('b', { seq: 2n }), { outcome: 'late' }],
-    [settle('early', { cancel: true }), { outcome: 'late' }],
-    [reserve('early'), { seq: '3', lastsMs: '0' }],
-    [stable(), { stable: '3' }],
+    [settle('early', { cancel: true }), { outcome: 'late' }, RAW],
+    [reserve('early'), { seq: '3', lastsMs: '0' }, RAW],
+    [stable(), { stable: '3' }, RAW],
   ],
   stable: [
-    [stable(), { stable: '0', latest: '0', latestStableInMs: '0' }],
+    [stable(), { stable: '0', latest: '0' }],
+    [stable(), { latestStableInMs: '0' }, RAW],
     [reserve('a'), { seq: '1' }],
     [next(), { first: '2' }],
     [stable(0n, 1), { stable: '0', latest: '2' }],
@@ -103,7 +106,8 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
         let protocol: Protocol;
 
         async function play(counter: Name, steps: readonly Step[]): Promise<void> {
-          for (const [at, [operation, wanted]] of steps.entries()) {
+          for (const [at, [operation, wanted, level]] of steps.entries()) {
+            if (level === RAW && protocol.hasTickets) continue;
             const outcome = await protocol.perform({ ...operation, counter }).then(
               (answer) => Object.fromEntries(Object.keys(wanted).map((name) => [name, String(answer[name])])),
               (error: unknown) => (SeqError.is(error) ? error.code : error),
@@ -113,7 +117,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
         }
 
         before(async () => {
-          protocol = await open(server.address);
+          protocol = await open(server.address, server.local);
         });
         after(() => protocol.close());
 

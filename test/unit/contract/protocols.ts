@@ -4,11 +4,13 @@ import { systemClock as clock, sleep } from '../../../src/base/clock.js';
 import { type ErrorCode, SeqError } from '../../../src/base/errors.js';
 import { runProgram } from '../../../src/cli/program.js';
 import { SeqClient } from '../../../src/client/client.js';
+import type { Local } from '../../../src/gateway/backend.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import { type Operation, OPERATIONS } from '../../../src/model/operation.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { ask } from '../gateway/http.js';
+import { redis } from './redis.js';
 
 /** A uid or a key. */
 export type Name = bigint | string;
@@ -17,6 +19,8 @@ export type Answer = Readonly<Record<string, unknown>>;
 
 /** One way to reach a server. A call that fails rejects with a SeqError. */
 export interface Protocol {
+  /** Set if the gateway names reservations itself, and gives the caller a ticket. */
+  readonly hasTickets?: true;
   perform(operation: Operation<Name>): Promise<Answer>;
   /** Returns the number or the error code for each name, as text. The names are all uids or all keys. */
   nextMany(names: readonly Name[]): Promise<string[]>;
@@ -24,10 +28,12 @@ export interface Protocol {
 }
 
 /** A protocol that is added here runs the whole contract against every server. */
-export const PROTOCOLS: Readonly<Record<string, (address: string) => Protocol | Promise<Protocol>>> = {
+export const PROTOCOLS: Readonly<Record<string, (address: string, local?: Local) => Protocol | Promise<Protocol>>> = {
   'the Node client': nodeClient,
   'unary gRPC': unaryGrpc,
   HTTP: http,
+  "Redis' protocol, at the owner": redis,
+  "Redis' protocol, forwarded": (address) => redis(address),
   'seqctl seq': seqctl,
 };
 

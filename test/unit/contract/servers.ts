@@ -2,6 +2,7 @@ import { AllocServer } from '../../../src/alloc/server.js';
 import { systemClock as clock } from '../../../src/base/clock.js';
 import { systemRandom as random } from '../../../src/base/random.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
+import type { Local } from '../../../src/gateway/backend.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
 import { FakeStore } from '../alloc/fake-store.js';
 import { serveStore } from '../alloc/store-over-wire.js';
@@ -11,6 +12,8 @@ export const LAST_UID = 3_999n;
 
 export interface Server {
   readonly address: string;
+  /** How a gateway in the server's own process reaches it. */
+  readonly local?: Local;
   close(): unknown;
 }
 
@@ -33,6 +36,7 @@ async function startAllocSvr(): Promise<Server> {
   alloc.node.adopt(store.assignment());
   return {
     address: alloc.address,
+    local: alloc.local,
     close: () => {
       alloc.cut();
       storeServer.cut();

@@ -1,7 +1,6 @@
 import { connect as connectHttp2 } from 'node:http2';
 import type { Socket } from 'node:net';
 import { expect } from 'chai';
-import { systemRandom } from '../../../../src/base/random.js';
 import type { Backend } from '../../../../src/gateway/backend.js';
 import { RedisGateway } from '../../../../src/gateway/redis/server.js';
 import { HttpGateway } from '../../../../src/gateway/server.js';
@@ -73,7 +72,7 @@ export const PORTS: readonly Port[] = [
     alpn: 'redis',
     role: 'client',
     async start(options, work) {
-      const gateway = await RedisGateway.start({ ...options, random: systemRandom, onBug });
+      const gateway = await RedisGateway.start({ ...options, onBug });
       const current = () => work().then(() => ({ seq: 0n, exact: true }));
       const client = { uid: () => ({ current }) } as unknown as Backend['client'];
       gateway.serve({ client, table: () => undefined, charge: () => undefined });

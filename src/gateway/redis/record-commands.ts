@@ -1,0 +1,137 @@
+import { optional, SeqError, show } from '../../base/errors.js';
+import type { CallOptions, SeqClient, SettleOutcome, Stability } from '../../client/client.js';
+import type { Target } from '../../client/routing/table.js';
+import { UID_MAX } from '../../model/ids.js';
+import { BATCH_ITEMS_MAX, costOf, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
+import { type Backend, serve } from '../backend.js';
+import { invalid, parseWhole, targetAt } from './arguments.js';
+import type { Words } from './parser.js';
+import type { Call } from './pipeline.js';
+import { array, bulk, errorReply, OK, type Reply } from './reply.js';
+import type { Command, Session } from './session.js';
+import { formatTicket, parseTicket, type Ticket } from './ticket.js';
+
+/** The commands of writers and readers. They keep no state, so each may go to any connection of any gateway. */
+export const RECORD_COMMANDS: Readonly<Record<string, Command>> = {
+  'SEQ.RESERVE': { usage: 'KEY|UID name [name ...]', arity: [2, Infinity], run: reserve },
+  'SEQ.SETTLE': { usage: 'ticket elapsedMs', arity: [2, 2], run: settle },
+  'SEQ.CANCEL': { usage: 'ticket', arity: [1, 1], run: cancel },
+  'SEQ.STABLE': { usage: '[BLOCK ms] [EARLY] KEY|UID name cursor [name cursor ...]', arity: [3, Infinity], run: stable },
+};
+
+function reserve(words: Words, session: Session): Call {
+  const targets = rowsOf(words, { kindAt: 1, columns: ['name'] }).map((at) => targetAt(words, 1, at));
+  const backend = session.admit('reserve', costOf({ type: 'reserve' }, new Set(targets).size));
+  const { callOptions } = session.host;
+  const run = async (): Promise<Reply> => {
+    const counters = targets.map((target) => counterOf(backend.client, target));
+    const { id, seqs, lastsMs } = await backend.client.reserveMany(counters, callOptions);
+    const ticket = { id, lastsMs, seqs: new Map(targets.map((target, at) => [target, seqs[at] ?? 0n])) };
+    // The ticket will reach no writer, so readers need not wait for its numbers.
+    if (session.isClosed) await Promise.all(endAll(backend, ticket, { cancel: true, options: callOptions }));
+    return array([bulk(formatTicket(ticket)), ...seqs.map((seq) => bulk(seq))]);
+  };
+  return { targets, run };
+}
+
+/** An owner that does not know the reservation, or does not answer, leaves the verdict to the writer's own time. */
+function settle(words: Words, session: Session): Call {
+  const ticket = parseTicket(words.text(1));
+  const isInTime = parseWhole(words.text(2), 'the elapsed time in ms') < ticket.lastsMs;
+  const targets = [...ticket.seqs.keys()];
+  const backend = session.admit('settle', costOf({ type: 'settle' }, targets.length));
+  const run = async (): Promise<Reply> => {
+    const outcomes = await Promise.all(endAll(backend, ticket, { cancel: false, options: session.host.callOptions }));
+    return array(targets.filter((_target, at) => outcomes[at] === 'late' || (outcomes[at] !== 'inTime' && !isInTime)).map((target) => bulk(target)));
+  };
+  return { targets, run };
+}
+
+function cancel(words: Words, session: Session): Call {
+  const ticket = parseTicket(words.text(1));
+  const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
+  const run = () => Promise.all(endAll(backend, ticket, { cancel: true, options: session.host.callOptions })).then(() => OK);
+  return { targets: [...ticket.seqs.keys()], run };
+}
+
+/** A failure counts as `unknown`: the reservation expires by itself, and the writer's transaction is already over. */
+function endAll(backend: Backend, { id, seqs }: Ticket, how: { readonly cancel: boolean; readonly options: CallOptions }): Promise<SettleOutcome>[] {
+  return [...seqs].map(async ([counter, seq]) => {
+    try {
+      return (await serve(backend, { type: 'settle', counter, id, seq, cancel: how.cancel }, how.options)).outcome;
+    } catch (error) {
+      if (error instanceof SeqError) return 'unknown';
+      throw error;
+    }
+  });
+}
+
+/** One counter of SEQ.STABLE. `token` is present if the reader asked for early hints. */
+interface Query {
+  readonly target: Target;
+  readonly after: bigint;
+  readonly token?: bigint;
+}
+
+function stable(words: Words, session: Session): Call {
+  let [kindAt, waitMs, isEarly] = [1, 0, false];
+  for (; ; kindAt++) {
+    if (words.keyword(kindAt) === 'EARLY') isEarly = true;
+    else if (words.keyword(kindAt) === 'BLOCK') waitMs = Number(parseWhole(words.text(++kindAt), 'BLOCK', { max: BigInt(STABLE_WAIT_MAX_MS) }));
+    else break;
+  }
+  const queries: Query[] = rowsOf(words, { kindAt, columns: isEarly ? ['name', 'cursor', 'token'] : ['name', 'cursor'] }).map((at) => ({
+    target: targetAt(words, kindAt, at),
+    after: parseWhole(words.text(at + 1), 'a cursor'),
+    ...optional('token', isEarly ? parseWhole(words.text(at + 2), 'a token', { max: UID_MAX }) : undefined),
+  }));
+  const { client } = session.admit('stable', costOf({ type: 'stable' }, queries.length));
+  const run = async (): Promise<Reply> => {
+    // A new reader sends the token 0. The client takes no 0, and any other token that the owner does not hold also wakes it.
+    const counters = queries.map(({ target, after, token }) => ({ counter: counterOf(client, target), after, token: token === 0n ? 1n : token }));
+    const options = { ...session.host.callOptions, ...(waitMs === 0 ? {} : { waitMs, signal: session.ending }) };
+    try {
+      return newsOf(queries, await client.stabilityMany(counters, options));
+    } catch (error) {
+      // A stopping gateway ends the wait as if its time were up.
+      if (SeqError.is(error, 'ABORTED')) return array([]);
+      throw error;
+    }
+  };
+  return { targets: queries.map(({ target }) => target), isBlocking: waitMs > 0, run };
+}
+
+/** An owner that is down must not hide the news of other counters, so its error is thrown only if there is none. */
+function newsOf(queries: readonly Query[], answers: readonly (Stability | SeqError)[]): Reply {
+  const rows: Reply[] = [];
+  let outage: SeqError | undefined;
+  for (const [at, { target, after, token }] of queries.entries()) {
+    const answer = answers[at];
+    if (answer instanceof SeqError) {
+      if (answer.retryable) outage = answer;
+      else rows.push(array([bulk(target), errorReply(answer)]));
+    } else if (answer !== undefined) {
+      // `latest` may be above open reservations, so it is only ever shown and NEVER the next cursor.
+      const { stable: upTo = after, latest, token: newToken = token } = answer;
+      const hint = token === undefined ? [] : [bulk(latest), bulk(newToken ?? token)];
+      if (upTo > after || (token !== undefined && newToken !== token && latest > after)) rows.push(array([bulk(target), bulk(upTo), ...hint]));
+    }
+  }
+  if (outage !== undefined && rows.length === 0) throw outage;
+  return array(rows);
+}
+
+/** Returns the index of each counter's name. After the word KEY or UID, each counter has one word for each column. */
+function rowsOf(words: Words, { kindAt, columns }: { readonly kindAt: number; readonly columns: readonly string[] }): number[] {
+  const wordCount = Math.max(0, words.count - kindAt - 1);
+  const count = wordCount / columns.length;
+  if (!Number.isInteger(count) || count < 1 || count > BATCH_ITEMS_MAX) {
+    const got = `got ${wordCount} words after ${show(words.text(kindAt))}`;
+    throw invalid(`KEY or UID must be followed by 1 to ${BATCH_ITEMS_MAX} times '${columns.join(' ')}', ${got}`);
+  }
+  return Array.from({ length: count }, (_row, index) => kindAt + 1 + index * columns.length);
+}
+
+function counterOf(client: SeqClient, target: Target) {
+  return typeof target === 'string' ? client.key(target) : client.uid(target);
+}

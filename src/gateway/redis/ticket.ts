@@ -1,0 +1,46 @@
+import { show } from '../../base/errors.js';
+import type { Target } from '../../client/routing/table.js';
+import { parseSeq, parseUid } from '../../model/ids.js';
+import { checkKeyBytes } from '../../model/keys.js';
+import { BATCH_ITEMS_MAX } from '../../model/operation.js';
+import { invalid } from './arguments.js';
+
+const HEAD = /^([\w-]{1,128})\.(\d{1,10})$/;
+const COUNTER = /^(\d{1,19})\.(?:u(\d{1,20})|k([\w-]+))$/;
+
+/** Everything that is needed to end the reservations of one SEQ.RESERVE. The writer keeps it, so gateways need not. */
+export interface Ticket {
+  readonly id: string;
+  /** The least time that the writer has for any of its records. */
+  readonly lastsMs: number;
+  readonly seqs: ReadonlyMap<Target, bigint>;
+}
+
+/** Returns `ID.LASTS:SEQ.uUID:SEQ.kKEY`, with keys in base64url, so that it passes through any client and any shell. */
+export function formatTicket({ id, lastsMs, seqs }: Ticket): string {
+  const nameOf = (target: Target): string => (typeof target === 'string' ? `k${Buffer.from(target).toString('base64url')}` : `u${target}`);
+  return [`${id}.${Math.floor(lastsMs)}`, ...[...seqs].map(([target, seq]) => `${seq}.${nameOf(target)}`)].join(':');
+}
+
+/** Throws INVALID_ARGUMENT unless formatTicket() could have returned the text. */
+export function parseTicket(text: string): Ticket {
+  const [head = '', ...counters] = text.split(':', BATCH_ITEMS_MAX + 2);
+  const [, id, lastsMs] = HEAD.exec(head) ?? [];
+  if (id === undefined || counters.length === 0 || counters.length > BATCH_ITEMS_MAX) throw notATicket(text);
+  const seqs = new Map<Target, bigint>();
+  for (const counter of counters) {
+    const [, seq, uid, key = ''] = COUNTER.exec(counter) ?? [];
+    if (seq === undefined) throw notATicket(text);
+    seqs.set(uid === undefined ? keyOf(Buffer.from(key, 'base64url')) : parseUid(uid), parseSeq(BigInt(seq)));
+  }
+  return { id, lastsMs: Number(lastsMs), seqs };
+}
+
+function keyOf(bytes: Buffer): string {
+  checkKeyBytes(bytes);
+  return bytes.toString();
+}
+
+function notATicket(text: string): Error {
+  return invalid(`a ticket is the first item of a reply to SEQ.RESERVE, got ${show(text)}`);
+}

@@ -1,0 +1,184 @@
+import { expect } from 'chai';
+import { Redis } from 'ioredis';
+import { SeqClient } from '../../../../src/client/client.js';
+import { SERVERS, type Server } from '../../contract/servers.js';
+import { redisFixture } from './fixture.js';
+import { encode, plain, type Value } from './resp.js';
+
+/** A command, and its reply or a pattern for it. */
+type Line = readonly [string, Value | RegExp];
+
+const HELLO = { server: 'redis', version: '7.2.0', proto: 3n, id: 1n, mode: 'standalone', role: 'master', modules: [] };
+
+/** Each dialogue has a new connection and keys of its own. */
+const DIALOGUES: Readonly<Record<string, readonly Line[]>> = {
+  'counts with INCR and INCRBY, in any letter case': [
+    ['INCR a', 1n],
+    ['incr a', 2n],
+    ['IncrBy a 1', 3n],
+    ['INCRBY a 1000000', 1_000_003n],
+    ['INCR A', 1n],
+    ['SEQ.NEXT KEY a count 2 strict', '1000005'],
+    ['SEQ.CURRENT key a', ['1000005', 'upperBound']],
+  ],
+  'rejects a count that is not in [1, 1000000], and takes no number': [
+    ...['0', '-1', '1.5', '1e3', '1000001', '+1', ''].map((count): Line => [`INCRBY b ${count}`, /^-ERR INVALID_ARGUMENT: .* in \[1, 1000000\]/]),
+    ['INCR b', 1n],
+  ],
+  'names the syntax of a command that is used wrongly': [
+    ['INCR', "-ERR wrong number of arguments for 'incr' command: INCR key"],
+    ['INCR c d', /^-ERR wrong number/],
+    ['SEQ.NEXT 42 43', /KEY or UID must come before the name of a counter, got '42'/],
+    ['SEQ.NEXT UID ada', /uid must be/],
+    ['SEQ.NEXT KEY c COUNT', /got ''/],
+    ['SEQ.CURRENT KEY c COUNT 1', /an option must be one of FLOOR, STRICT, got 'COUNT'/],
+    ['SEQ.STABLE KEY c 0 d', /1 to 1000 times 'name cursor', got 3 words/],
+    ['SEQ.STABLE BLOCK 60001 KEY c 0', /BLOCK must be a whole number in \[0, 60000\]/],
+    [`SEQ.RESERVE UID${' 1'.repeat(1_001)}`, /1 to 1000 times 'name', got 1001 words/],
+    ['SEQ.SETTLE 17 0', /a ticket is the first item of a reply to SEQ.RESERVE, got '17'/],
+    ['INCR c', 1n],
+  ],
+  'refuses what a sequence cannot do, with the command to use': [
+    ['GET e', /^-ERR GET is not supported: .*gaps.*SEQ\.CURRENT/],
+    ['SET e 5', /^-ERR SET is not supported: .*SEQ\.ADVANCE/],
+    ['SET e 5 NX EX 10', /^-ERR SET is not supported/],
+    ...['DEL e', 'DECR e', 'EXPIRE e 1', 'EVAL x 0', 'WATCH e', 'EXISTS e', 'HINCRBY e f 1'].map(
+      (line): Line => [line, /is not supported: .*; use /],
+    ),
+    ['SELECT 1', /only database 0/],
+    ['LPUSH e 1', /^-ERR unknown command 'LPUSH'/],
+    ['__proto__', /^-ERR unknown command/],
+    ['INCR e', 1n],
+  ],
+  'takes "set if absent" as a seed, and never answers that it was set': [
+    ['SETNX f 100', 0n],
+    ['SET f 7 NX', null],
+    ['SET f 0 nx', null],
+    ['SETNX f owner-1', /^-ERR INVALID_ARGUMENT/],
+    ['INCR f', 101n],
+  ],
+  'answers the handshakes of clients': [
+    ['CLIENT SETINFO LIB-NAME redis-py', 'OK'],
+    ['CLIENT MAINT_NOTIFICATIONS on', /^-ERR unknown command 'CLIENT MAINT_NOTIFICATIONS'/],
+    ['CLIENT GETNAME', null],
+    ['CONFIG GET save', []],
+    ['HELLO 4', /^-NOPROTO/],
+    ['HELLO 3 AUTH default any SETNAME app', HELLO],
+    ['CLIENT GETNAME', 'app'],
+    ['COMMAND DOCS', {}],
+    ['INFO', /redis_version:7.*redis_mode:standalone.*loading:0/s],
+    ['SELECT 0', 'OK'],
+    ['GET __Booksleeve_TieBreak', null],
+    ['RESET', 'RESET'],
+    ['HELLO', Object.entries({ ...HELLO, proto: 2n }).flat(1)],
+    ['QUIT', 'OK'],
+    ['PING', '-closed'],
+  ],
+  'runs MULTI as an ordered batch with an error for each item': [
+    ['EXEC', '-ERR EXEC without MULTI'],
+    ['MULTI', 'OK'],
+    ['MULTI', /nested/],
+    ...['INCR g', 'SEQ.ADVANCE KEY g 10', 'INCRBY g 0', 'INCR g'].map((line): Line => [line, 'QUEUED']),
+    ['EXEC', [1n, '10', "-ERR INVALID_ARGUMENT: a sequence only moves forward, so a count must be a whole number in [1, 1000000], got '0'", 11n]],
+    ['MULTI', 'OK'],
+    ['EXEC', []],
+  ],
+  'runs nothing of a MULTI that is discarded or holds a refused command': [
+    ['MULTI', 'OK'],
+    ['INCR h', 'QUEUED'],
+    ['DISCARD', 'OK'],
+    ['MULTI', 'OK'],
+    ['INCR h', 'QUEUED'],
+    ['EXPIRE h 60', /not supported/],
+    ['INCR h', 'QUEUED'],
+    ['EXEC', /^-EXECABORT/],
+    ['INCR h', 1n],
+  ],
+};
+
+describe('the commands of the Redis port', () => {
+  const { start } = redisFixture();
+  let server: Server;
+  let client: SeqClient;
+
+  before(async () => {
+    server = await SERVERS['an AllocSvr']!();
+    client = SeqClient.lazy({ endpoints: [server.address] });
+  });
+  after(async () => {
+    await client.close();
+    server.close();
+  });
+
+  const startAtOwner = () => start({ client, local: server.local }, { limits: { holdMs: 15_000 } });
+
+  for (const [title, lines] of Object.entries(DIALOGUES)) {
+    it(title, async () => {
+      const { connect } = await startAtOwner();
+      const replies = await Promise.all(connect().pipeline(lines.map(([command]) => command)));
+      for (const [at, [command, wanted]] of lines.entries()) {
+        if (wanted instanceof RegExp) expect(replies[at], command).to.match(wanted);
+        else expect(replies[at], command).to.deep.equal(wanted);
+      }
+    });
+  }
+
+  it('counts a key on the counter that the other protocols use, and holds its readers', async () => {
+    const redis = (await startAtOwner()).connect();
+    const counter = client.key('\ufeffкл\u{1f511}');
+    await counter.write(() => undefined);
+    expect(await counter.stability()).to.include({ stable: 1n });
+    expect([await redis.call('INCR', counter.key!), await redis.call('INCR', counter.key!)]).to.deep.equal([2n, 3n]);
+    expect(await counter.stability()).to.include({ stable: 1n, latest: 3n });
+    await client.key('unread').write(() => undefined);
+    expect(await redis.say('INCR unread')).to.equal(2n);
+    expect((await client.key('unread').stability()).stable ?? 0n).to.satisfy((stable: bigint) => stable < 2n);
+  });
+
+  it('rejects a key that is not UTF-8, and names the cure for a serialized Java string', async () => {
+    const redis = (await startAtOwner()).connect();
+    for (const name of ['INCR', 'SEQ.NEXT KEY', 'SEQ.RESERVE KEY']) {
+      expect(plain(await redis.call(...name.split(' '), Buffer.of(0xfe)))).to.include('well-formed UTF-8');
+    }
+    expect(plain(await redis.call('INCR', Buffer.from('aced000574000161', 'hex')))).to.include('StringRedisTemplate');
+  });
+
+  it('runs nothing of an HTTP request, and closes its connection', async () => {
+    const { gateway, connect } = await startAtOwner();
+    const page = connect();
+    const reply = await page.send(`POST / HTTP/1.1\r\nHost: localhost\r\n\r\n${encode('INCR', 'by-page').toString()}`);
+    await page.closed;
+    expect(plain(reply)).to.match(/^-ERR PROTOCOL: .*httpListen/);
+    expect(gateway.stats).to.include({ commandCount: 0, brokenCount: 1 });
+  });
+
+  it('tells balancers that it is starting or draining, and serves clients while it drains', async () => {
+    const { gateway, connect } = await start(undefined);
+    const redis = connect();
+    expect([plain(await redis.send('PING\r\n')), await redis.say('INCR i')]).to.deep.equal(
+      Array(2).fill('-LOADING UNAVAILABLE: this node is starting'),
+    );
+    expect(await redis.say('INFO')).to.include('loading:1');
+    gateway.serve({ client, table: () => undefined, charge: () => undefined });
+    expect(await redis.send('PING\r\n')).to.equal('PONG');
+    gateway.drain();
+    expect(plain(await redis.send('PING\r\n'))).to.match(/^-LOADING .* draining/);
+    expect([await redis.say('PING'), await redis.say('INCR i')]).to.deep.equal(['PONG', 1n]);
+    expect([...gateway.stats.failedCounts]).to.deep.equal([['UNAVAILABLE', 1]]);
+  });
+
+  it('sends a number above 2^53 as a string to a client that would round it', async () => {
+    const seqs = [2n ** 53n + 1n, 2n ** 53n + 1n, 5n];
+    const { gateway, connect } = await start({ local: { takeKey: () => seqs.shift(), tryServe: () => undefined } });
+    const ioredis = new Redis(`redis://${gateway.address}`);
+    try {
+      expect([await connect().say('INCR j'), await ioredis.incr('j'), await ioredis.incr('j')]).to.deep.equal([
+        2n ** 53n + 1n,
+        '9007199254740993',
+        5,
+      ]);
+    } finally {
+      ioredis.disconnect();
+    }
+  });
+});

@@ -1,0 +1,169 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import type { Local } from '../../../../src/gateway/backend.js';
+import { REDIS_LIMITS } from '../../../../src/gateway/redis/limits.js';
+import { VirtualClock } from '../../virtual-clock.js';
+import { type Forwarded, manualBackend, redisFixture, until } from './fixture.js';
+import { encode, plain, type RespClient } from './resp.js';
+
+const KIB = 1024;
+
+describe('the pipeline of a Redis connection', () => {
+  const { start } = redisFixture();
+
+  async function startManual(...[extra, options]: Partial<Parameters<typeof start>>) {
+    const { backend, requests } = manualBackend();
+    const { gateway, connect } = await start({ ...backend, ...extra }, options);
+    const taken = async (count: number): Promise<Forwarded[]> => {
+      await until(() => requests.length >= count);
+      return requests.splice(0);
+    };
+    return { gateway, connect, client: connect(), requests, taken };
+  }
+
+  const whatOf = (requests: readonly Forwarded[]): string[] => requests.map(({ what }) => what);
+
+  it('keeps one request in flight for each key, and merges the increments that wait', async () => {
+    const { client, taken } = await startManual();
+    const replies = client.pipeline(['INCR a', 'INCR b', 'INCR a', 'PING', 'INCRBY a 5', 'SEQ.ADVANCE KEY a 100', 'INCR a', 'SEQ.NEXT KEY a']);
+    for (const wanted of [['next a 1', 'next b 1'], ['next a 6'], ['advance a 100'], ['next a 2']]) {
+      const requests = await taken(wanted.length);
+      expect(whatOf(requests)).to.deep.equal(wanted);
+      for (const request of requests.toReversed()) request.finish();
+    }
+    expect(await Promise.all(replies)).to.deep.equal([1n, 1n, 2n, 'PONG', 7n, '100', 101n, '102']);
+  });
+
+  it('merges no more than 1,000 numbers, which every AllocSvr hands out at once', async () => {
+    const { client, taken } = await startManual();
+    const replies = client.pipeline(['INCR a', 'INCRBY a 999', 'INCR a', 'INCR a']);
+    for (const wanted of ['next a 1', 'next a 1000', 'next a 1']) {
+      const [request] = await taken(1);
+      expect(request?.what).to.equal(wanted);
+      request?.finish();
+    }
+    expect(await Promise.all(replies)).to.deep.equal([1n, 1000n, 1001n, 1002n]);
+  });
+
+  it('does not let a command overtake a forwarded one when its own node becomes the owner', async () => {
+    let isOwner = false;
+    const local = { takeKey: () => (isOwner ? 77 : undefined), tryServe: () => (isOwner ? { last: 77n } : undefined) } as unknown as Local;
+    const { gateway, client, taken } = await startManual({ local });
+    const replies = client.pipeline(['INCR a']);
+    const [first] = await taken(1);
+    isOwner = true;
+    replies.push(...client.pipeline(['INCR a', 'SEQ.NEXT KEY a', 'INCR b']));
+    await until(() => gateway.stats.commandCount === 4);
+    first?.finish();
+    await until(() => gateway.underWay['operations'] !== 3);
+    for (const request of await taken(0)) request.finish();
+    expect(await Promise.all(replies)).to.deep.equal([1n, 2n, '3', 77n]);
+  });
+
+  it('holds a command for 4.5 s, then answers LOADING and goes on with the next', async () => {
+    const { client, taken } = await startManual();
+    const replies = client.pipeline(['INCR a', 'INCR a']);
+    const [first] = await taken(1);
+    expect(first?.timeoutMs).to.equal(4_500);
+    first?.fail(new SeqError('TIMEOUT', 'no\r\nowner'));
+    (await taken(1))[0]?.finish();
+    expect(await Promise.all(replies)).to.deep.equal(['-LOADING TIMEOUT: no  owner', 1n]);
+  });
+
+  it('slows a pipeline that is deeper than its limit, and answers all of it', async () => {
+    const { gateway, client, taken } = await startManual({}, { limits: { pipelineDepthMax: 4 } });
+    const replies = client.pipeline(Array.from({ length: 20 }, (_command, at) => `INCR k${at}`));
+    for (let round = 0; round < 5; round++) {
+      const requests = await taken(4);
+      expect(requests).to.have.length(4);
+      for (const request of requests) request.finish();
+    }
+    expect(await Promise.all(replies)).to.deep.equal(Array.from(replies, () => 1n));
+    expect(gateway.underWay).to.include({ operations: 0, heldBytes: 0 });
+  });
+
+  it("serves a connection one command at a time while others fill the gateway's limit", async () => {
+    const { client, connect, taken } = await startManual({}, { limits: { inFlightMax: 2 } });
+    const stuckReplies = client.pipeline(['INCR a', 'INCR b']);
+    const stuck = await taken(2);
+    const replies = connect().pipeline(['INCR c', 'INCR d']);
+    for (const wanted of ['next c 1', 'next d 1']) {
+      const requests = await taken(1);
+      expect(whatOf(requests)).to.deep.equal([wanted]);
+      requests[0]?.finish();
+    }
+    for (const request of stuck) request.finish();
+    expect(await Promise.all([...replies, ...stuckReplies])).to.deep.equal([1n, 1n, 1n, 1n]);
+  });
+
+  it('answers the commands that have arrived when it stops, and runs no later one', async () => {
+    const { gateway, client, taken, requests } = await startManual({}, { limits: { pipelineDepthMax: 1 } });
+    const replies = client.pipeline(['INCR a', 'INCR b']);
+    const [first] = await taken(1);
+    const stopped = gateway.stop();
+    replies.push(...client.pipeline(['INCR c']));
+    first?.finish();
+    (await taken(1))[0]?.finish();
+    await stopped;
+    expect([await Promise.all(replies), requests]).to.deep.equal([[1n, 1n, '-closed'], []]);
+  });
+
+  describe('with large messages', () => {
+    const BIG = 'x'.repeat(256 * KIB);
+    const LIMITS = { bytesPerConnectionMax: 512 * KIB, bytesMax: 600 * KIB };
+    /** More than the kernel buffers of a connection hold. */
+    const ECHO_COUNT = 96;
+
+    function sendUnread(client: RespClient): Promise<unknown>[] {
+      client.socket.pause();
+      const echo = encode('ECHO', BIG);
+      return Array.from({ length: ECHO_COUNT }, () => client.send(echo));
+    }
+
+    it('stops reading from a client that does not read, and goes on when it does', async () => {
+      const { gateway, client } = await startManual({}, { limits: LIMITS });
+      const replies = sendUnread(client);
+      await until(() => (gateway.underWay['heldBytes'] ?? 0) > 500 * KIB);
+      expect(gateway.underWay['heldBytes']).to.be.below(1024 * KIB);
+      expect(gateway.stats.commandCount).to.be.below(ECHO_COUNT);
+      client.socket.resume();
+      expect((await Promise.all(replies)).every((reply) => reply === BIG)).to.equal(true);
+    });
+
+    for (const [what, stall] of [
+      ['never reads its replies', sendUnread],
+      ['never completes a command', (client: RespClient) => client.socket.write(encode('ECHO', BIG).subarray(0, -1))],
+    ] as const) {
+      it(`closes a connection that ${what}, but not an idle one`, async () => {
+        const clock = new VirtualClock();
+        const { gateway, client, connect } = await startManual({}, { clock, limits: LIMITS });
+        const idle = connect();
+        expect(await idle.say('PING')).to.equal('PONG');
+        void stall(client);
+        await until(() => (gateway.underWay['heldBytes'] ?? 0) > 0);
+        await until(() => {
+          clock.advance(REDIS_LIMITS.lateCheckEveryMs);
+          return gateway.stats.lateCount > 0;
+        });
+        expect([await idle.say('PING'), gateway.underWay['heldBytes']]).to.deep.equal(['PONG', 0]);
+      });
+    }
+
+    it('rejects a large command while others use the shared memory, and still serves small ones', async () => {
+      const { gateway, client, connect } = await startManual({}, { limits: LIMITS });
+      client.socket.write(encode('ECHO', BIG, BIG).subarray(0, 500 * KIB));
+      await until(() => gateway.underWay['heldBytes'] === 500 * KIB - REDIS_LIMITS.freeBytesPerConnection);
+      const other = connect();
+      expect(plain(await other.send(encode('ECHO', BIG).subarray(0, 120 * KIB)))).to.match(/^-TRYAGAIN RESOURCE_EXHAUSTED: a command may take/);
+      await other.closed;
+      expect(await connect().say('ECHO small')).to.equal('small');
+    });
+
+    it('discards a MULTI that outgrows its memory', async () => {
+      const { client, requests } = await startManual({}, { limits: LIMITS });
+      const replies = await Promise.all(client.pipeline(['MULTI', 'INCR a', `ECHO ${BIG}`, `ECHO ${BIG}`, 'INCR a', 'EXEC']));
+      expect(replies.map((reply) => (reply as string).split(' ')[0])).to.deep.equal(['OK', 'QUEUED', 'QUEUED', '-TRYAGAIN', 'QUEUED', '-EXECABORT']);
+      expect(requests).to.deep.equal([]);
+    });
+  });
+});

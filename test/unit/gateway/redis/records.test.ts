@@ -1,0 +1,124 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import { SeqClient } from '../../../../src/client/client.js';
+import { MemorySeqServer } from '../../../../src/client/testing.js';
+import type { Backend } from '../../../../src/gateway/backend.js';
+import { formatTicket, parseTicket } from '../../../../src/gateway/redis/ticket.js';
+import { redisFixture, until } from './fixture.js';
+import type { RespClient } from './resp.js';
+
+describe('writers and readers on the Redis port', () => {
+  const { start } = redisFixture();
+  let server: MemorySeqServer;
+  let client: SeqClient;
+
+  before(async () => {
+    server = await MemorySeqServer.start({ writeTimeoutMs: 600_000 });
+    client = SeqClient.lazy({ endpoints: [server.address] });
+  });
+  after(async () => {
+    await client.close();
+    await server.close();
+  });
+
+  const open = async (): Promise<RespClient> => (await start({ client }, { limits: { holdMs: 15_000 } })).connect();
+  const reserve = async (redis: RespClient, names: string) => (await redis.say(`SEQ.RESERVE ${names}`)) as [string, ...string[]];
+  const withClient = async (fake: object) => start({ client: fake as Backend['client'] });
+
+  it('reserves many counters at once, and settles them at another gateway', async () => {
+    const [one, other] = [await open(), await open()];
+    await client.key('b').write(() => undefined);
+    const [ticket, ...seqs] = await reserve(one, 'KEY a b a é:.');
+    expect(seqs).to.deep.equal(['1', '2', '1', '1']);
+    expect(await one.say('SEQ.STABLE KEY a 0 b 1 é:. 0')).to.deep.equal([]);
+    const waiting = one.say('SEQ.STABLE BLOCK 60000 KEY quiet 0 é:. 0');
+    expect(await other.say(`SEQ.SETTLE ${ticket} 5`)).to.deep.equal([]);
+    expect(await waiting).to.deep.equal([['é:.', '1']]);
+    expect(await one.say('SEQ.STABLE KEY a 0 b 1 quiet 0')).to.deep.equal([
+      ['a', '1'],
+      ['b', '2'],
+    ]);
+  });
+
+  it('frees the numbers of a cancelled ticket, and calls a record under them late', async () => {
+    const redis = await open();
+    const [ticket] = await reserve(redis, 'UID 1 2');
+    expect(await redis.say(`SEQ.CANCEL ${ticket}`)).to.equal('OK');
+    expect(await redis.say('SEQ.STABLE UID 2 0')).to.deep.equal([['2', '1']]);
+    expect(await redis.say(`SEQ.SETTLE ${ticket} 0`)).to.deep.equal(['1', '2']);
+  });
+
+  it("judges each counter alone, and by the writer's time if its owner gives no verdict", async () => {
+    const settleOf = (outcome: string) => () => (outcome === 'down' ? Promise.reject(new SeqError('TIMEOUT', 'no owner')) : Promise.resolve(outcome));
+    const redis = (await withClient({ key: (outcome: string) => ({ settle: settleOf(outcome) }) })).connect();
+    const ticket = formatTicket({ id: 'x', lastsMs: 1_000, seqs: new Map(['inTime', 'late', 'unknown', 'down'].map((key) => [key, 1n])) });
+    expect(await redis.say(`SEQ.SETTLE ${ticket} 999`)).to.deep.equal(['late']);
+    expect(await redis.say(`SEQ.SETTLE ${ticket} 1000`)).to.deep.equal(['late', 'unknown', 'down']);
+  });
+
+  it('frees no other number than the one in the ticket', async () => {
+    const redis = await open();
+    const ticket = parseTicket((await reserve(redis, 'KEY c'))[0]);
+    await redis.say(`SEQ.CANCEL ${formatTicket({ ...ticket, seqs: new Map([['c', 2n]]) })}`);
+    expect(await redis.say('SEQ.STABLE KEY c 0')).to.deep.equal([]);
+  });
+
+  it('cancels a reservation whose writer disconnected before the reply', async () => {
+    const cancels: unknown[] = [];
+    let grant: ((reserved: object) => void) | undefined;
+    const key = () => ({
+      settle: (id: string, { seq, cancel }: { seq: bigint; cancel: boolean }) => Promise.resolve(cancels.push([id, seq, cancel])),
+    });
+    const { gateway, connect } = await withClient({ key, reserveMany: () => new Promise((resolve) => (grant = resolve)) });
+    const redis = connect();
+    void redis.say('SEQ.RESERVE KEY d');
+    await until(() => grant !== undefined);
+    redis.socket.destroy();
+    await until(() => gateway.stats.openCount === 0);
+    grant?.({ id: 'x', seqs: [7n], lastsMs: 1_000 });
+    await until(() => gateway.underWay['operations'] === 0);
+    expect(cancels).to.deep.equal([['x', 7n, true]]);
+  });
+
+  it('shows a record early, once for each settle, and keeps the cursor below the open number', async () => {
+    const [writer, reader] = [await open(), await open()];
+    const [[first], [second]] = [await reserve(writer, 'KEY e'), await reserve(writer, 'KEY e')];
+    const read = async (token: string, block = 60_000) =>
+      ((await reader.say(`SEQ.STABLE BLOCK ${block} EARLY KEY e 0 ${token}`)) as string[][])[0] ?? [];
+    const [, , , token = ''] = await read('0');
+    expect(await read(token, 1)).to.deep.equal([]);
+    const waiting = read(token);
+    await writer.say(`SEQ.SETTLE ${second} 1`);
+    const [name, upTo, showUpTo, newToken = ''] = await waiting;
+    expect([name, upTo, showUpTo, newToken === token]).to.deep.equal(['e', '0', '2', false]);
+    await writer.say(`SEQ.SETTLE ${first} 1`);
+    expect((await read(newToken)).slice(0, 3)).to.deep.equal(['e', '2', '2']);
+  });
+
+  it('reports a cursor above its counter in its own row, beside the news of others', async () => {
+    await client.key('f').write(() => undefined);
+    const [ahead, news] = (await (await open()).say('SEQ.STABLE BLOCK 60000 KEY g 9 f 0')) as string[][];
+    expect([ahead?.[0], news]).to.deep.equal(['g', ['f', '1']]);
+    expect(ahead?.[1]).to.match(/^-ERR OUT_OF_RANGE: .*9/);
+  });
+
+  it('reports an outage only if no other counter has news', async () => {
+    const answers = [new SeqError('TIMEOUT', 'no owner'), { stable: 1n, latest: 1n }];
+    const redis = (await withClient({ key: () => ({}), stabilityMany: () => Promise.resolve(answers) })).connect();
+    expect(await redis.say('SEQ.STABLE KEY down 0 up 0')).to.deep.equal([['up', '1']]);
+    expect(await redis.say('SEQ.STABLE KEY down 0 up 1')).to.equal('-LOADING TIMEOUT: no owner');
+  });
+
+  it('ends a blocking read when its client disconnects, and answers it when the gateway stops', async () => {
+    const { gateway, connect } = await start({ client });
+    const [leaving, staying] = [connect(), connect()];
+    const replies = [leaving, staying].flatMap((redis, at) => redis.pipeline([`SEQ.STABLE BLOCK 60000 UID ${10 + at} 0`, 'PING']));
+    const waitingCount = (): number => client.underWay['subscriptions'] ?? -1;
+    await until(() => waitingCount() === 2);
+    expect(gateway.stats.commandCount).to.equal(2);
+    leaving.socket.destroy();
+    await until(() => waitingCount() === 1);
+    await gateway.stop();
+    expect((await Promise.all(replies)).slice(2)).to.deep.equal([[], 'PONG']);
+  });
+});
