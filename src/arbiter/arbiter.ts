@@ -64,6 +64,11 @@ export class Arbiter {
     return this.#term?.callsPerSecond(incarnation) ?? 0;
   }
 
+  /** Time until a lowering of the write timeout ends, or 0 if there is none or this node is not the leader. */
+  loweringLeftMs(): number {
+    return this.#term?.loweringLeftMs() ?? 0;
+  }
+
   /** Evaluates the cluster now, so that a change does not wait for the next timer. */
   wake(): void {
     this.#term?.wake();

@@ -36,10 +36,12 @@ export interface ClusterView {
   readonly term: number;
   readonly version: Version;
   readonly lease: LeaseTerms;
-  /** Increases with every change of the lease terms. */
+  /** Increases with every change of the lease terms, and every lowering of the write timeout. */
   readonly leaseNumber: number;
   /** The time after a renewal by which the lease has certainly expired. */
   readonly waitMs: number;
+  /** Set while the write timeout is being lowered: how long readers wait for a writer with the old one. */
+  readonly oldWriteWaitMs?: number | undefined;
   readonly policy: Policy;
   /** AllocSvrs that may be given sections, in id order. */
   readonly allocs: readonly Candidate[];

@@ -41,6 +41,9 @@ export interface ArbiterStatus {
   }[];
 }
 
+/** An entry that shortens the wait for a lease, or for a writer. */
+type Reduction = 'settleWait' | 'settleWriteTimeout';
+
 /** A step to propose, with the operator request that it belongs to, if any. */
 type ProposedMove = Exclude<Step, { kind: 'none' }> & { readonly request?: OperatorRequest };
 
@@ -55,13 +58,13 @@ export class ArbiterTerm {
   readonly #loads = new LoadTracker();
   /** The unused numbers in each incarnation's windows, according to its last renewal. */
   readonly #unusedCounts = new Map<Incarnation, bigint>();
-  #waitReducer = new LeaseWaitReducer();
+  readonly #waitReducers = { settleWait: new LeaseWaitReducer(), settleWriteTimeout: new LeaseWaitReducer(loweringDelayMsOf) };
+  readonly #pendingReductions = new Set<Reduction>();
   readonly #requests = new OperatorRequestQueue();
   readonly #pacer: RebalancePacer;
   /** Incarnations that the pending decision takes sections from. Their renewals are rejected until it has an outcome. */
   #fenced: ReadonlySet<Incarnation> = new Set();
   #isDeciding = false;
-  #isReducingWait = false;
   #hasEnded = false;
   #decisionCount = 0;
   #refusedCount = 0;
@@ -109,6 +112,11 @@ export class ArbiterTerm {
 
   callsPerSecond(incarnation: Incarnation): number {
     return this.#loads.callsPerSecond(incarnation);
+  }
+
+  loweringLeftMs(): number | undefined {
+    const view = this.#options.port.view();
+    return view && this.#waitReducers.settleWriteTimeout.leftMs(view, this.#clock.now());
   }
 
   get blockedBy(): string | undefined {
@@ -165,7 +173,7 @@ export class ArbiterTerm {
     if (view === undefined) return EVALUATE_EVERY_MS;
     const now = this.#clock.now();
     const input = this.#plannerInputOf(view);
-    const reduceInMs = this.#reduceWait(view);
+    const reduceInMs = [this.#reduceWait('settleWait', view) ?? 0, this.#reduceWait('settleWriteTimeout', view) ?? 0];
     const pacing = this.#pacer.pacingOf(input, now);
     if (pacing.isStuck) this.#requests.rejectAll(new SeqError('UNAVAILABLE', 'the planned moves made no progress and were cancelled; try again'));
     const { step, blockedBy } = nextStep(input, pacing);
@@ -177,7 +185,7 @@ export class ArbiterTerm {
     const waits = [...new Set(view.ownedRanges.flatMap(({ ownerIncarnation }) => ownerIncarnation ?? []))].map((ownerIncarnation) =>
       this.#liveness.leftMs(ownerIncarnation, now, view.waitMs),
     );
-    const soonest = [...waits, reduceInMs ?? 0, this.#pacer.settleLeftMs(input, now)].filter((leftMs) => leftMs > 0);
+    const soonest = [...waits, ...reduceInMs, this.#pacer.settleLeftMs(input, now)].filter((leftMs) => leftMs > 0);
     return Math.max(1, Math.ceil(soonest.reduce((least, leftMs) => Math.min(least, leftMs), EVALUATE_EVERY_MS)));
   }
 
@@ -207,21 +215,18 @@ export class ArbiterTerm {
     };
   }
 
-  /**
-   * Proposes the shorter wait for a lowered lease when it is due. Returns the ms until then, or `undefined` if nothing
-   * is left to propose.
-   */
-  #reduceWait(view: ClusterView): number | undefined {
-    const leftMs = this.#waitReducer.leftMs(view, this.#clock.now());
-    if (leftMs !== 0 || this.#isReducingWait) return leftMs;
-    this.#isReducingWait = true;
+  /** Proposes a shorter wait when it is due. Returns the ms until then, or `undefined` if nothing is left to propose. */
+  #reduceWait(type: Reduction, view: ClusterView): number | undefined {
+    const leftMs = this.#waitReducers[type].leftMs(view, this.#clock.now());
+    if (leftMs !== 0 || this.#pendingReductions.has(type)) return leftMs;
+    this.#pendingReductions.add(type);
     const settled = (refusal: string | undefined): void => {
-      this.#isReducingWait = false;
-      // The lease changed again or the term ended. Either way, a full wait precedes the next attempt.
-      if (refusal !== undefined) this.#waitReducer = new LeaseWaitReducer();
+      this.#pendingReductions.delete(type);
+      // The setting changed again or the term ended. Either way, a full wait precedes the next attempt.
+      if (refusal !== undefined) this.#waitReducers[type].restart();
     };
     const { port, onFatal } = this.#options;
-    port.settleWait({ arbiterTerm: view.term, leaseNumber: view.leaseNumber }).then(settled, (error: unknown) => {
+    port[type]({ arbiterTerm: view.term, leaseNumber: view.leaseNumber }).then(settled, (error: unknown) => {
       if (error instanceof SeqError) settled(messageOf(error));
       else onFatal(error);
     });
@@ -287,21 +292,42 @@ export class ArbiterTerm {
 }
 
 /**
- * Decides when the committed wait may shrink after the lease was lowered. Leases of the old length may still be valid,
- * so this leader first lets one full old wait pass on all clocks, counted from when it first saw the new lease
- * (allocation rule 23).
+ * Decides when a committed wait may shrink after a setting was lowered. Promises of the old length may still be valid,
+ * so this leader first lets `delayMsOf` pass on all clocks, counted from when it first saw the new setting (allocation
+ * rule 23).
  */
 export class LeaseWaitReducer {
-  #seen: { readonly leaseNumber: number; readonly wait: LeaseWait } | undefined;
+  readonly #delayMsOf: (view: ClusterView) => number | undefined;
+  /** The delay is fixed at the start, because the lease's wait may shrink before it is over. */
+  #seen: { readonly leaseNumber: number; readonly wait: LeaseWait; readonly delayMs: number } | undefined;
 
-  /** Time until the wait may shrink, or 0 if it may now. `undefined` if the wait already matches the lease. */
-  leftMs({ lease, leaseNumber, waitMs }: ClusterView, now: Instant): number | undefined {
-    if (waitMs <= waitMsOf(lease)) {
-      this.#seen = undefined;
+  constructor(delayMsOf = leaseDelayMsOf) {
+    this.#delayMsOf = delayMsOf;
+  }
+
+  /** Time until the wait may shrink, or 0 if it may now. `undefined` if the wait already matches the setting. */
+  leftMs(view: ClusterView, now: Instant): number | undefined {
+    const { leaseNumber } = view;
+    const delayMs = this.#delayMsOf(view);
+    if (delayMs === undefined) {
+      this.restart();
       return undefined;
     }
-    // Restart on every change, because the lease may have been lengthened and shortened again in between.
-    if (this.#seen?.leaseNumber !== leaseNumber) this.#seen = { leaseNumber, wait: new LeaseWait(now) };
-    return this.#seen.wait.leftMsAt(now, waitMs);
+    // Restart on every change, because the setting may have been raised and lowered again in between.
+    if (this.#seen?.leaseNumber !== leaseNumber) this.#seen = { leaseNumber, wait: new LeaseWait(now), delayMs };
+    return this.#seen.wait.leftMsAt(now, this.#seen.delayMs);
   }
+
+  restart(): void {
+    this.#seen = undefined;
+  }
+}
+
+function leaseDelayMsOf({ lease, waitMs }: ClusterView): number | undefined {
+  return waitMs > waitMsOf(lease) ? waitMs : undefined;
+}
+
+/** An owner that is cut off from the stores grants the old write timeout until its lease ends. */
+function loweringDelayMsOf({ waitMs, oldWriteWaitMs }: ClusterView): number | undefined {
+  return oldWriteWaitMs === undefined ? undefined : waitMs + oldWriteWaitMs;
 }

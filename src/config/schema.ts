@@ -157,7 +157,7 @@ export const storeSchema = z.strictObject({
   writeTimeout: fields
     .optionalDuration({ fromMs: WRITE_TIMEOUT_MIN_MS, toMs: WRITE_TIMEOUT_MAX_MS })
     .describe(
-      `How long a writer may take from asking for a number until its record is visible. Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. After bootstrap it can only be raised, with \`seqctl lease set\`.`,
+      `How long a writer may take from asking for a number until its record is visible. Defaults to ${DEFAULT_WRITE_TIMEOUT_MS / 1000}s. After bootstrap, change it with \`seqctl lease set\`.`,
     ),
   keepLogEntries: fields
     .integerOr(DEFAULT_KEEP_LOG_ENTRIES, { from: 1, to: KEEP_LOG_ENTRIES_MAX })

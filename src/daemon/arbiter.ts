@@ -4,6 +4,7 @@ import type { ArbiterOptions, ArbiterPort, Decision } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
 import { sectionCountOf } from '../model/geometry.js';
 import type { Incarnation } from '../model/ids.js';
+import { stableAfterMsOf } from '../model/stable.js';
 import { isSame, type Version } from '../model/version.js';
 import type { PlacementPort, PlannedMove } from '../store/arbiter-port.js';
 import type { StoreNode } from '../store/node.js';
@@ -51,6 +52,7 @@ function placementPortOf(arbiter: Arbiter): PlacementPort {
     rebalance: async (options) => toPlanned(await arbiter.rebalance(options), 'operator: spread evenly'),
     waitLeftMs: (incarnation) => arbiter.waitLeftMs(incarnation) ?? 0,
     callsPerSecond: (incarnation) => arbiter.callsPerSecond(incarnation),
+    loweringLeftMs: () => arbiter.loweringLeftMs(),
   };
 }
 
@@ -68,11 +70,13 @@ export function arbiterPortOf(node: StoreNode, clock: Clock): ArbiterPort {
       if (!node.isLeading || cluster === undefined) return undefined;
       if (cached === undefined || !isSame(cached.version, state.version)) cached = viewOf(state);
       const { lease, leaseNumber, waitMs, policy } = cluster;
-      return { ...cached, term: raft.term, lease, leaseNumber, waitMs, policy };
+      const oldWriteWaitMs = cluster.grantMs === undefined ? undefined : stableAfterMsOf({ ...lease, writeTimeoutMs: cluster.writeTimeoutMs });
+      return { ...cached, term: raft.term, lease, leaseNumber, waitMs, oldWriteWaitMs, policy };
     },
     assign: (decision) => propose(node, clock, 'assign', decision),
     planMove: (decision) => propose(node, clock, 'planMove', decision),
     settleWait: async (settled) => refusalOf(await node.propose({ type: 'settleWait', ...settled })),
+    settleWriteTimeout: async (settled) => refusalOf(await node.propose({ type: 'settleWriteTimeout', ...settled })),
   };
 }
 

@@ -11,8 +11,10 @@ export const WRITE_TIMEOUT_MAX_MS = 3_600_000;
  * its writer ASKED for the number, or it is late. A routing table is a WriteTerms. Absent fields have their defaults.
  */
 export interface WriteTerms {
-  /** A set only ever raises it, because a reader must wait at least as long as any earlier writer may take. */
+  /** The longest time that any writer may still have. Every wait of a reader follows from it. */
   readonly writeTimeoutMs?: number | undefined;
+  /** The shorter time that new writers get while the write timeout is being lowered to it. */
+  readonly grantMs?: number | undefined;
   /** The drift bound of the lease terms, in parts per million. */
   readonly driftPpm?: number | undefined;
   /** The margin of the lease terms. */
@@ -22,6 +24,11 @@ export interface WriteTerms {
 /** Returns how long a writer may take, on the clock of its own that advances most. */
 export function writeTimeoutMsOf({ writeTimeoutMs = DEFAULT_WRITE_TIMEOUT_MS }: WriteTerms): number {
   return writeTimeoutMs;
+}
+
+/** Returns how long a writer may take that gets its number now. */
+export function grantMsOf(terms: WriteTerms): number {
+  return terms.grantMs ?? writeTimeoutMsOf(terms);
 }
 
 /**
@@ -35,7 +42,9 @@ export function stableAfterMsOf(terms: WriteTerms): number {
 }
 
 export function isSameWriteTerms(one: WriteTerms, other: WriteTerms): boolean {
-  return one.writeTimeoutMs === other.writeTimeoutMs && one.driftPpm === other.driftPpm && one.marginMs === other.marginMs;
+  return (
+    one.writeTimeoutMs === other.writeTimeoutMs && one.grantMs === other.grantMs && one.driftPpm === other.driftPpm && one.marginMs === other.marginMs
+  );
 }
 
 /** Throws INVALID_ARGUMENT unless the timeout is a whole number of milliseconds from 100 ms to 1 h. */

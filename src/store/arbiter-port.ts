@@ -34,6 +34,8 @@ export interface PlacementPort {
   /** Time until the incarnation's lease has certainly expired, or 0 if it has. */
   waitLeftMs(incarnation: Incarnation): number;
   callsPerSecond(incarnation: Incarnation): number;
+  /** Time until a lowering of the write timeout ends, or 0 if there is none. */
+  loweringLeftMs(): number;
 }
 
 /** The arbiter's part in lease renewals, supplied by the daemon. */

@@ -305,7 +305,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     records: [{ number: 'uint64', time: 'time', term: 'uint64', kind: 'text', sections: 'number', version: VERSION, reason: 'text' }],
   },
   Policy: { policy: POLICY },
-  Lease: { lease: COMMITTED_LEASE, writeTimeoutMs: 'number' },
+  Lease: { lease: COMMITTED_LEASE, writeTimeoutMs: 'number', 'lowering?': { fromMs: 'number', leftMs: 'number' } },
   SetMap: SET_MAP,
   SetMapPlanned: { ...SET_MAP, copies: [{ name: 'text', state: 'text', error: 'text' }] },
   SetAdded: { ...SET_MAP, copies: [{ name: 'text', state: 'text', error: 'text' }] },

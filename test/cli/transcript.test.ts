@@ -153,6 +153,8 @@ const STEPS: readonly Step[] = [
   { line: 'lease set --lease 1ms', codes: [2], says: 'lease' },
   { line: 'lease set --write-timeout 30s --yes', kind: 'Lease' },
   { line: 'lease set --write-timeout 20s --yes', codes: [2], says: 'raised' },
+  { line: 'lease set --write-timeout 20s --allow-lower --yes', kind: 'Lease', says: 'plain numbers in the last' },
+  { line: 'lease set --write-timeout 30s --yes', kind: 'Lease' },
   { line: 'keys show', kind: 'KeySlots' },
   { line: 'keys enable --yes', kind: 'KeySlots' },
   { line: 'set list', kind: 'SetMap', says: 'there is no set map yet' },

@@ -58,10 +58,13 @@ describe('key slots of two real sets, through seqctl', function () {
       expect(JSON.stringify(await ok(line))).not.to.include('secret');
   });
 
-  it('have a write timeout that only rises', async () => {
+  it('have a write timeout that falls only on request', async () => {
     await ok('lease set --write-timeout 30s --yes');
     expect(await refusal('lease set --write-timeout 20s --yes')).to.include('only be raised');
     expect(await ok('lease show')).to.include({ writeTimeoutMs: 30_000 });
+    await ok('lease set --write-timeout 20s --allow-lower --yes');
+    expect(await ok('lease show')).to.nested.include({ writeTimeoutMs: 20_000, 'lowering.fromMs': 30_000 });
+    expect(await ok('lease set --write-timeout 30s --yes')).not.to.have.property('lowering');
   });
 
   it('are served by the home set alone, and a set that counted keys joins only on request', async () => {

@@ -78,7 +78,7 @@ export const ARBITER_MUTANTS: readonly Mutant[] = [
   mutant('wait-settled-at-once', {
     rule: 'rule 23: a lowered lease shortens the wait only after one whole former wait under one leader',
     file: 'arbiter/leader-term.ts',
-    from: 'return this.#seen.wait.leftMsAt(now, waitMs);',
+    from: 'return this.#seen.wait.leftMsAt(now, this.#seen.delayMs);',
     to: 'return 0;',
     test: ['arbiter/arbiter.test.ts', 'lets the wait follow a lowered lease after one whole former wait under this leader'],
   }),

@@ -1,6 +1,6 @@
 import { type Mutant, mutant } from './mutant.js';
 
-/** Seeded bugs in early ranges and in the check of cursors. */
+/** Seeded bugs in early ranges, in the check of cursors and in lowering the write timeout. */
 export const READER_MUTANTS: readonly Mutant[] = [
   mutant('hint-moves-the-cursor', {
     rule: 'a hint never enters the cursor',
@@ -75,5 +75,74 @@ export const READER_MUTANTS: readonly Mutant[] = [
     from: 'this.#hasWarned = true;',
     to: 'this.fail(error);',
     test: ['client/reader.test.ts', 'makes a watch warn once'],
+  }),
+  mutant('lowering-shortens-the-wait-at-once', {
+    rule: "the first entry of a lowering shortens only the writers' time",
+    file: 'store/state/write-timeout.ts',
+    from: 'grantMs, leaseNumber: cluster.leaseNumber + 1',
+    to: 'writeTimeoutMs: grantMs, leaseNumber: cluster.leaseNumber + 1',
+    test: ['store/state/write-timeout.test.ts', "shortens only the writers' time"],
+    isForSim: true,
+  }),
+  mutant('lowering-does-not-reach-writers', {
+    rule: 'during a lowering, writers get the shorter time',
+    file: 'alloc/readers/timeline.ts',
+    from: 'grantMsOf(terms)',
+    to: 'writeTimeoutMsOf(terms)',
+    test: ['alloc/api/watch.test.ts', 'writers already get the lower one'],
+    isForSim: true,
+  }),
+  mutant('lowering-ignores-cut-off-owners', {
+    rule: "a lowering also waits for the lease's wait",
+    file: 'arbiter/leader-term.ts',
+    from: 'waitMs + oldWriteWaitMs',
+    to: 'oldWriteWaitMs',
+    test: ['arbiter/arbiter.test.ts', "ends after the lease's wait plus"],
+    isForSim: true,
+  }),
+  mutant('lowering-ignores-old-writers', {
+    rule: 'a lowering waits for the old write timeout',
+    file: 'arbiter/leader-term.ts',
+    from: 'waitMs + oldWriteWaitMs',
+    to: 'waitMs',
+    test: ['arbiter/arbiter.test.ts', "ends after the lease's wait plus"],
+    isForSim: true,
+  }),
+  mutant('lowering-forgets-a-longer-lease', {
+    rule: "a lowering waits for the lease's wait as it was at its start",
+    file: 'arbiter/leader-term.ts',
+    from: 'leftMsAt(now, this.#seen.delayMs)',
+    to: 'leftMsAt(now, delayMs)',
+    test: ['arbiter/arbiter.test.ts', 'waits out a longer former lease'],
+  }),
+  mutant('first-lowering-ends-the-second', {
+    rule: 'each lowering has a wait of its own',
+    file: 'store/state/write-timeout.ts',
+    from: 'cluster.leaseNumber + 1',
+    to: 'cluster.leaseNumber || 1',
+    test: ['store/state/write-timeout.test.ts', 'if the leader waited for an earlier lowering'],
+    isForSim: true,
+  }),
+  mutant('raise-shortens-the-wait', {
+    rule: "a raise during a lowering never shortens the readers' wait",
+    file: 'store/state/write-timeout.ts',
+    from: 'writeTimeoutMs < writeTimeoutMsOf(cluster)',
+    to: 'false',
+    test: ['store/state/write-timeout.test.ts', 'keeps the wait through a small raise'],
+    isForSim: true,
+  }),
+  mutant('lowering-without-consent', {
+    rule: 'only the operator can vouch for writers of plain numbers',
+    file: 'store/api/placement-service.ts',
+    from: 'allowLower && writeTimeoutMs <',
+    to: 'writeTimeoutMs <',
+    test: ['store/api/placement-service.test.ts', "only with the operator's word"],
+  }),
+  mutant('lowering-below-level', {
+    rule: 'no command reaches a member that cannot read it',
+    file: 'store/api/placement-service.ts',
+    from: "node.level.requireLevel(LOWERING_LEVEL, 'lowering the write timeout');",
+    to: ';',
+    test: ['store/api/placement-service.test.ts', "only with the operator's word"],
   }),
 ];

@@ -201,8 +201,8 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     test: ['store/state/keys.test.ts', 'belong to the home set alone'],
   }),
   mutant('write-timeout-lowered', {
-    rule: 'the write timeout is only raised',
-    file: 'store/state/state-machine.ts',
+    rule: 'a raise never lowers the write timeout',
+    file: 'store/state/write-timeout.ts',
     from: 'writeTimeoutMs < committedMs',
     to: 'false',
     test: ['store/state/keys.test.ts', 'can only be raised'],

@@ -309,6 +309,7 @@ export class AllocService {
       sectionCount: node.sectionCount,
       routingVersion: node.table === undefined ? undefined : versionToWire(node.table.version),
       handedOutCount: BigInt(node.handedOutCount),
+      plainCount: BigInt(Math.max(0, node.handedOutCount - node.stabilityStats.reservedCount)),
       residentUidCount: BigInt(node.residentUidCount),
       sections: largestSections(node.opened, SECTIONS_SHOWN_MAX).map((section) => ({
         section: section.section,

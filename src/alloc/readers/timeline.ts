@@ -1,7 +1,7 @@
 import type { Instant } from '../../base/clock.js';
 import type { SectionId } from '../../model/ids.js';
 import { LeaseWait, shortestMs } from '../../model/lease.js';
-import { stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
+import { grantMsOf, stableAfterMsOf, type WriteTerms, writeTimeoutMsOf } from '../../model/stable.js';
 import { diffWindows, type WindowRange } from '../../model/window.js';
 import { firstAfter, rangeAt } from '../counters/owned-sections.js';
 
@@ -35,14 +35,14 @@ export class Timeline {
   /** The sections that recent tables granted, oldest first. A grant is dropped when its bucket expires. */
   #grants: { readonly bucket: Bucket; readonly ranges: readonly Range[] }[] = [];
 
-  /** The write timeout of the newest table. */
+  /** The time that a new writer gets. */
   get writeTimeoutMs(): number {
     return this.#writeTimeoutMs;
   }
 
   /** Applies a table and the windows that came with it, which are in section order. */
   adopt(terms: WriteTerms, windows: readonly WindowRange[], now: Instant): void {
-    this.#writeTimeoutMs = writeTimeoutMsOf(terms);
+    this.#writeTimeoutMs = grantMsOf(terms);
     this.#stableAfterMs = stableAfterMsOf(terms);
     if (this.#waitedTimeoutMs === undefined) this.#addPast(now);
     // A set lowers its write timeout only after every writer with the longer one has run out of time.

@@ -1,21 +1,27 @@
-import { formatDuration, parseDurationMs } from '../../base/duration.js';
+import { sleep, systemClock } from '../../base/clock.js';
+import { formatAge, formatDuration, parseDurationMs } from '../../base/duration.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { parsePpm } from '../../config/fields.js';
 import { EXIT } from '../../daemon/exit.js';
-import { KEYS_LEVEL } from '../../model/cluster-level.js';
+import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { checkLeaseTerms, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
 import { checkWriteTimeout, stableAfterMsOf, writeTimeoutMsOf } from '../../model/stable.js';
 import { leaseTermsFromWire, policyFromWire } from '../../rpc/codec/model.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import type { LeaseTerms as WireLease } from '../../rpc/gen/seqsvr/v1/store.js';
+import type { Inspection } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, parseInteger, REASON, YES } from '../connection.js';
+import { inspectCluster, withPool } from '../inspect.js';
 import { print } from '../output.js';
 import { type CommittedLease, leaseText, policyText } from '../placement-rows.js';
 import { fetchArbiter, reasonFor, requireStoresKnow, setPolicy, withSession } from '../session.js';
 import type { StoreFinder } from '../store-finder.js';
 import { confirm, type Streams } from '../terminal.js';
+
+/** How long a lowering of the write timeout counts plain numbers. */
+const PLAIN_SAMPLE_MS = 500;
 
 /** `seqctl policy ...` */
 export function policyCommand(streams: Streams, choose: Choose): Command {
@@ -83,16 +89,28 @@ export function leaseCommand(streams: Streams, choose: Choose): Command {
             .option('margin', { type: 'string', describe: 'Extra wait before a failover, such as 100ms', requiresArg: true })
             .option('write-timeout', {
               type: 'string',
-              describe: 'Time that a writer has to store its record, such as 30s; can only be raised',
+              describe: 'Time that a writer has to store its record, such as 30s',
               requiresArg: true,
+            })
+            .option('allow-lower', {
+              type: 'boolean',
+              default: false,
+              describe: 'Confirm that writers of plain numbers keep to a lower write timeout, or have no readers',
             })
             .options({ yes: YES, 'dry-run': DRY_RUN, reason: REASON })
             .example('$0 lease set --lease 5s', 'Lengthen the lease, effective immediately')
             .example('$0 lease set --write-timeout 30s', 'Allow slower writers; readers wait longer for one that died')
+            .example('$0 lease set --write-timeout 5s --allow-lower --dry-run', 'Preview a lower write timeout, and show the plain numbers in use')
             .example('$0 lease set --lease 2s --dry-run', 'Preview a shorter lease; failover gets faster once the old wait has elapsed'),
         (args) =>
           choose(async () => {
-            const flags = { lease: args.lease, drift: args.drift, margin: args.margin, writeTimeout: args['write-timeout'] };
+            const flags = {
+              lease: args.lease,
+              drift: args.drift,
+              margin: args.margin,
+              writeTimeout: args['write-timeout'],
+              isLowerAllowed: args['allow-lower'],
+            };
             return leaseSet({ ...parseConnection(args), ...flags, isDryRun: args['dry-run'], isConfirmed: args.yes, reason: args.reason }, streams);
           }),
       )
@@ -120,6 +138,11 @@ export interface LeaseFlags {
   readonly lease: string | undefined;
   readonly drift: string | undefined;
   readonly margin: string | undefined;
+}
+
+interface WriteTimeoutFlags {
+  readonly writeTimeout: string | undefined;
+  readonly isLowerAllowed: boolean;
 }
 
 /** `seqctl policy show`. */
@@ -151,7 +174,7 @@ function leaseShow(args: ConnectionArgs, streams: Streams): Promise<number> {
 }
 
 /** `seqctl lease set` changes only the given settings. */
-function leaseSet(args: ChangeArgs & LeaseFlags & { readonly writeTimeout: string | undefined }, streams: Streams): Promise<number> {
+function leaseSet(args: ChangeArgs & LeaseFlags & WriteTimeoutFlags, streams: Streams): Promise<number> {
   const leaseFlags = [args.lease, args.drift, args.margin];
   requireSome(args, 'lease set', ['--lease', '--drift', '--margin', '--write-timeout'], [...leaseFlags, args.writeTimeout]);
   const changesLease = leaseFlags.some((flag) => flag !== undefined);
@@ -159,50 +182,83 @@ function leaseSet(args: ChangeArgs & LeaseFlags & { readonly writeTimeout: strin
     const before = await fetchTiming(finder);
     const terms = changedLease(before.lease, args);
     let lease = { ...terms, waitMs: Math.max(before.lease.waitMs, waitMsOf(terms)) };
-    const writeTimeoutMs = raisedWriteTimeout(before.writeTimeoutMs, args.writeTimeout);
-    const raisesTimeout = writeTimeoutMs > before.writeTimeoutMs;
-    if (raisesTimeout) await requireStoresKnow(finder, KEYS_LEVEL, 'changing the write timeout');
-    if (args.isDryRun || (!changesLease && !raisesTimeout)) return printLease(streams, args, { lease, writeTimeoutMs });
+    const writeTimeoutMs = args.writeTimeout === undefined ? before.writeTimeoutMs : parseDurationMs(args.writeTimeout);
+    checkWriteTimeout(writeTimeoutMs);
+    const changesTimeout = writeTimeoutMs !== before.writeTimeoutMs;
+    if (changesTimeout) await requireStoresKnow(finder, KEYS_LEVEL, 'changing the write timeout');
+    if (writeTimeoutMs < before.writeTimeoutMs) await checkLowering(finder, before, args, streams);
+    if (!changesLease && !changesTimeout) return printLease(streams, args, before);
+    if (args.isDryRun) return printLease(streams, args, plannedTiming(before, { lease, writeTimeoutMs }));
     const leaseChange = `this changes how long every AllocSvr serves without renewing its lease, and so how long a failover takes:
   from  ${leaseText(before.lease)}
   to    ${leaseText({ ...terms, waitMs: waitMsOf(terms) })}`;
-    const timeoutChange = `this raises the write timeout, which can never be lowered again:
+    const timeoutChange = `this changes how long a writer may take, and so how long readers wait for one that died:
   from  ${writeTimeoutText(before)}
   to    ${writeTimeoutText({ lease, writeTimeoutMs })}`;
-    const consequence = [...(changesLease ? [leaseChange] : []), ...(raisesTimeout ? [timeoutChange] : [])].join('\n');
+    const consequence = [...(changesLease ? [leaseChange] : []), ...(changesTimeout ? [timeoutChange] : [])].join('\n');
     await confirm({ consequence, word: 'lease', isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
     if (changesLease) {
       const request = { lease, reason: reasonFor(leaseText(lease), args.reason) };
       lease = committed((await finder.callLeader((channel, options) => channel.call(Placement.setLease, request, options))).lease);
-      if (raisesTimeout) streams.output.talk('the lease settings are changed; raising the write timeout');
+      if (changesTimeout) streams.output.talk('the lease settings are changed; changing the write timeout');
     }
-    // This change comes last, because it cannot be undone.
-    if (raisesTimeout) {
-      const request = { writeTimeoutMs, reason: reasonFor(`write timeout ${formatDuration(writeTimeoutMs)}`, args.reason) };
+    // This change comes last, because undoing a raise takes long.
+    if (changesTimeout) {
+      const reason = reasonFor(`write timeout ${formatDuration(writeTimeoutMs)}`, args.reason);
+      const request = { writeTimeoutMs, reason, allowLower: args.isLowerAllowed };
       await finder.callLeader((channel, options) => channel.call(Placement.raiseWriteTimeout, request, options));
     }
-    return printLease(streams, args, { lease, writeTimeoutMs });
+    return printLease(streams, args, plannedTiming(before, { lease, writeTimeoutMs }));
   });
 }
 
 /** The settings that `seqctl lease` shows and changes. */
-interface Timing {
+export interface Timing {
   readonly lease: CommittedLease;
+  /** The time that new writers get. */
   readonly writeTimeoutMs: number;
+  /** Set while readers still wait for writers with the longer timeout `fromMs`. */
+  readonly lowering?: { readonly fromMs: number; readonly leftMs: number };
 }
 
 async function fetchTiming(finder: StoreFinder): Promise<Timing> {
-  const arbiter = await fetchArbiter(finder);
-  return { lease: committed(arbiter.lease), writeTimeoutMs: writeTimeoutMsOf(arbiter) };
+  const { lease, writeTimeoutMs, grantMs, loweringLeftMs } = await fetchArbiter(finder);
+  const timing = { lease: committed(lease), writeTimeoutMs: writeTimeoutMsOf({ writeTimeoutMs }) };
+  return grantMs === 0 ? timing : { ...timing, writeTimeoutMs: grantMs, lowering: { fromMs: timing.writeTimeoutMs, leftMs: loweringLeftMs } };
 }
 
-/** Applies the flag to the write timeout. Throws INVALID_ARGUMENT if it is out of range or lower. */
-export function raisedWriteTimeout(beforeMs: number, flag: string | undefined): number {
-  const wantedMs = flag === undefined ? beforeMs : parseDurationMs(flag);
-  checkWriteTimeout(wantedMs);
-  if (wantedMs < beforeMs)
-    throw new SeqError('INVALID_ARGUMENT', `the write timeout can only be raised: it is ${formatDuration(beforeMs)}, got ${flag}`);
-  return wantedMs;
+/** Adds the lowering that a change begins or continues, with the longest time that it may take under one leader. */
+export function plannedTiming(before: Timing, wanted: Timing): Timing {
+  const fromMs = before.lowering?.fromMs ?? before.writeTimeoutMs;
+  const leftMs = wanted.lease.waitMs + stableAfterMsOf({ ...wanted.lease, writeTimeoutMs: fromMs });
+  return wanted.writeTimeoutMs < fromMs ? { ...wanted, lowering: { fromMs, leftMs } } : wanted;
+}
+
+/** Shows the traffic that a lowering may break. Throws INVALID_ARGUMENT unless the operator vouches for it. */
+async function checkLowering(finder: StoreFinder, before: Timing, args: ConnectionArgs & WriteTimeoutFlags, { output }: Streams): Promise<void> {
+  const inspect = () => withPool(args, (pool) => inspectCluster(args.endpoints, { pool, clock: systemClock, timeoutMs: args.timeoutMs }));
+  const first = await inspect();
+  await sleep(systemClock, PLAIN_SAMPLE_MS);
+  for (const line of plainTrafficOf(first, await inspect())) output.talk(line);
+  if (args.isLowerAllowed) return requireStoresKnow(finder, LOWERING_LEVEL, 'lowering the write timeout');
+  throw new SeqError(
+    'INVALID_ARGUMENT',
+    `the write timeout can only be raised without --allow-lower: it is ${formatDuration(before.writeTimeoutMs)}, got ${args.writeTimeout}. ` +
+      "Writers that use plain numbers ('next' or 'advance') are not told of a shorter timeout, and readers miss their records if they take longer",
+  );
+}
+
+/** Describes the plain numbers of each AllocSvr, from two inspections. */
+export function plainTrafficOf(first: Inspection, second: Inspection): string[] {
+  return second.table.allocs.map(({ id, address }) => {
+    const [earlier, status] = [first, second].map(({ answers }) => answers.find((answer) => answer.address === address)?.status);
+    if (earlier?.role?.$case !== 'alloc' || status?.role?.$case !== 'alloc' || status.uptimeMs < earlier.uptimeMs)
+      return `${id}: its plain numbers are unknown, because it did not answer twice`;
+    if ((status.knownLevel ?? 0) < LOWERING_LEVEL) return `${id}: its plain numbers are unknown, because it runs ${status.version}`;
+    const { plainCount } = status.role.value;
+    const recent = `${plainCount - earlier.role.value.plainCount} plain numbers in the last ${formatDuration(Number(status.uptimeMs - earlier.uptimeMs))}`;
+    return `${id}: ${recent}, and ${plainCount} since its start ${formatAge(Number(status.uptimeMs))} ago`;
+  });
 }
 
 function writeTimeoutText({ lease, writeTimeoutMs }: Timing): string {
@@ -246,8 +302,13 @@ function printPolicy({ output }: Streams, args: ConnectionArgs, policy: Policy):
 }
 
 function printLease({ output }: Streams, args: ConnectionArgs, timing: Timing): number {
-  const { lease } = timing;
-  print(output, args.output, { kind: 'Lease', body: timing, table: `${leaseText(lease)}\n${writeTimeoutText(timing)}\n` });
+  const { lease, lowering } = timing;
+  const lines = [leaseText(lease), writeTimeoutText(timing)];
+  if (lowering !== undefined) {
+    const oldWait = formatDuration(stableAfterMsOf({ ...lease, writeTimeoutMs: lowering.fromMs }));
+    lines.push(`lowering from ${formatDuration(lowering.fromMs)}: readers still wait up to ${oldWait}, for another ${formatAge(lowering.leftMs)}`);
+  }
+  print(output, args.output, { kind: 'Lease', body: timing, table: `${lines.join('\n')}\n` });
   const laterMs = waitMsOf(lease);
   if (laterMs < lease.waitMs) {
     output.talk(

@@ -86,6 +86,10 @@ export function writeTimeoutFromWire(writeTimeoutMs: number): number {
   return writeTimeoutMs;
 }
 
+export function grantFromWire({ grantMs }: { readonly grantMs: number }): { readonly grantMs?: number } {
+  return grantMs === 0 ? {} : { grantMs: writeTimeoutFromWire(grantMs) };
+}
+
 /** Parses the settings that cluster level 2 added to the first command and to the cluster's record. */
 export function level2FromWire({ keySlots, writeTimeoutMs }: Pick<log.ClusterRecord, 'keySlots' | 'writeTimeoutMs'>) {
   return {
@@ -178,6 +182,7 @@ function convertTable(table: RoutingTable): common.RoutingTable {
     foundingId: table.foundingId ?? '',
     keys: table.keySlots && { slots: keySlotsToWire(table.keySlots), runs: keys.map(rangeToWire) },
     writeTimeoutMs: table.writeTimeoutMs,
+    grantMs: table.grantMs ?? 0,
     driftPpm: table.driftPpm,
     marginMs: table.marginMs,
   };
@@ -235,10 +240,16 @@ function joinRanges(uids: readonly SectionRange[], keys: readonly SectionRange[]
   return [...uids.slice(0, -1), { ...last, sectionCount: last.sectionCount + first.sectionCount }, ...rest];
 }
 
-function writeTermsFromWire({ writeTimeoutMs, driftPpm, marginMs }: common.RoutingTable): WriteTerms {
+function writeTermsFromWire(table: common.RoutingTable): WriteTerms {
+  const { writeTimeoutMs, driftPpm, marginMs } = table;
   if (writeTimeoutMs !== undefined) checkWriteTimeout(writeTimeoutMs);
   checkLeaseTerms({ ...DEFAULT_LEASE_TERMS, driftPpm: driftPpm ?? 0, marginMs: marginMs ?? 0 });
-  return { ...optional('writeTimeoutMs', writeTimeoutMs), ...optional('driftPpm', driftPpm), ...optional('marginMs', marginMs) };
+  return {
+    ...optional('writeTimeoutMs', writeTimeoutMs),
+    ...optional('driftPpm', driftPpm),
+    ...optional('marginMs', marginMs),
+    ...grantFromWire(table),
+  };
 }
 
 /** A delta is immutable and sent to many callers, so it is converted only once. */

@@ -1,11 +1,11 @@
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError, show } from '../../base/errors.js';
-import { KEYS_LEVEL } from '../../model/cluster-level.js';
+import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { sectionCountOf } from '../../model/geometry.js';
 import { parseAllocId, toSectionId } from '../../model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, drawKeySlots, KEY_BUMP_MAX, servedKeySlotsOf } from '../../model/keys.js';
 import { checkElection, checkLeaseTerms } from '../../model/lease.js';
-import { checkWriteTimeout } from '../../model/stable.js';
+import { checkWriteTimeout, grantMsOf } from '../../model/stable.js';
 import {
   leaseTermsToWire,
   numberFromWire,
@@ -94,7 +94,7 @@ class PlacementHandlers {
   async arbiter(): Promise<wire.GetArbiterResponse> {
     const { node, placement, authority } = this.#parts;
     await node.confirmLeadership();
-    const { lease, waitMs, policy, writeTimeoutMs } = this.#cluster;
+    const { lease, waitMs, policy, writeTimeoutMs, grantMs = 0 } = this.#cluster;
     const { sections, allocs } = node.state;
     const owned = ownedCounts(node);
     return {
@@ -103,6 +103,8 @@ class PlacementHandlers {
       lease: leaseTermsToWire(lease, waitMs),
       heldBackBy: placement.blockedBy ?? '',
       writeTimeoutMs,
+      grantMs,
+      loweringLeftMs: Math.ceil(placement.loweringLeftMs()),
       unassignedCount: node.state.unownedCount,
       expiredCount: expiredCountOf(node.state, placement),
       movingCount: sections.filter(({ next }) => next !== undefined).length,
@@ -287,12 +289,14 @@ class PlacementHandlers {
     return {};
   }
 
-  async raiseWriteTimeout({ writeTimeoutMs, reason }: wire.RaiseWriteTimeoutRequest): Promise<wire.RaiseWriteTimeoutResponse> {
+  async raiseWriteTimeout({ writeTimeoutMs, reason, allowLower }: wire.RaiseWriteTimeoutRequest): Promise<wire.RaiseWriteTimeoutResponse> {
     const { node } = this.#parts;
     node.requireLeading();
     checkWriteTimeout(writeTimeoutMs);
+    const isLowering = allowLower && writeTimeoutMs < grantMsOf(this.#cluster);
     node.level.requireLevel(KEYS_LEVEL, 'changing the write timeout');
-    await this.#propose({ type: 'raiseWriteTimeout', writeTimeoutMs, ...this.#auditInfo(reason) });
+    if (isLowering) node.level.requireLevel(LOWERING_LEVEL, 'lowering the write timeout');
+    await this.#propose({ type: isLowering ? 'lowerWriteTimeout' : 'raiseWriteTimeout', writeTimeoutMs, ...this.#auditInfo(reason) });
     return {};
   }
 

@@ -102,7 +102,8 @@ function toWire(command: Command): Wire {
     case 'setLease':
       return { $case: 'setLease', value: { lease: leaseTermsToWire(command.lease), ...auditInfoToWire(command) } };
     case 'settleWait':
-      return { $case: 'settleWait', value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) } };
+    case 'settleWriteTimeout':
+      return { $case: command.type, value: { arbiterTerm: BigInt(command.arbiterTerm), leaseNumber: BigInt(command.leaseNumber) } };
     case 'raiseLevel':
       return { $case: 'raiseLevel', value: { level: command.level, ...auditInfoToWire(command) } };
     case 'enableKeys':
@@ -110,7 +111,8 @@ function toWire(command: Command): Wire {
     case 'retireKeys':
       return { $case: 'retireKeys', value: auditInfoToWire(command) };
     case 'raiseWriteTimeout':
-      return { $case: 'raiseWriteTimeout', value: { writeTimeoutMs: command.writeTimeoutMs, ...auditInfoToWire(command) } };
+    case 'lowerWriteTimeout':
+      return { $case: command.type, value: { writeTimeoutMs: command.writeTimeoutMs, ...auditInfoToWire(command) } };
     case 'recordImport':
       return { $case: 'recordImport', value: { spans: [...command.spans] } };
     case 'setSets': {
@@ -174,10 +176,11 @@ function fromWire(wire: Wire): Command {
       return { type: 'setPolicy', policy: policyFromWire(wire.value.policy), ...auditInfoFromWire(wire.value) };
     case 'setLease':
       return { type: 'setLease', lease: leaseTermsFromWire(wire.value.lease), ...auditInfoFromWire(wire.value) };
-    case 'settleWait': {
+    case 'settleWait':
+    case 'settleWriteTimeout': {
       const { arbiterTerm, leaseNumber } = wire.value;
       return {
-        type: 'settleWait',
+        type: wire.$case,
         arbiterTerm: numberFromWire(arbiterTerm, 'arbiter term'),
         leaseNumber: numberFromWire(leaseNumber, 'lease number'),
       };
@@ -195,7 +198,8 @@ function fromWire(wire: Wire): Command {
     case 'retireKeys':
       return { type: 'retireKeys', ...auditInfoFromWire(wire.value) };
     case 'raiseWriteTimeout':
-      return { type: 'raiseWriteTimeout', writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs), ...auditInfoFromWire(wire.value) };
+    case 'lowerWriteTimeout':
+      return { type: wire.$case, writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs), ...auditInfoFromWire(wire.value) };
     case 'recordImport':
       return { type: 'recordImport', spans: wire.value.spans };
     case 'setSets': {

@@ -106,7 +106,9 @@ export type Command =
   | ({ readonly type: 'enableKeys'; readonly keySlots: KeySlots; readonly bump: bigint } & AuditInfo)
   /** Stops this set from serving keys, permanently. */
   | ({ readonly type: 'retireKeys' } & AuditInfo)
-  | ({ readonly type: 'raiseWriteTimeout'; readonly writeTimeoutMs: number } & AuditInfo)
+  | ({ readonly type: 'raiseWriteTimeout' | 'lowerWriteTimeout'; readonly writeTimeoutMs: number } & AuditInfo)
+  /** Ends the lowering `leaseNumber`, after the leader of `arbiterTerm` has waited out all writers with the old timeout. */
+  | { readonly type: 'settleWriteTimeout'; readonly arbiterTerm: number; readonly leaseNumber: number }
   /** Tells growth by an import from traffic, for the bump of a restore. It changes no section. */
   | { readonly type: 'recordImport'; readonly spans: readonly ImportedSpan[] }
   /** Changes the set map by compare-and-set in the home set. With `isCopy`, another set accepts any newer version. */

@@ -14,6 +14,7 @@ import {
   keySlotsToWire,
   leaseTermsFromWire,
   leaseTermsToWire,
+  grantFromWire,
   level2FromWire,
   numberFromWire,
   policyFromWire,
@@ -141,6 +142,7 @@ function encodeCluster({ cluster }: StoreState): Uint8Array {
     leaseNumber: BigInt(leaseNumber),
     keySlots: cluster.keySlots && keySlotsToWire(cluster.keySlots),
     writeTimeoutMs: cluster.writeTimeoutMs,
+    grantMs: cluster.grantMs ?? 0,
     foundingId: cluster.foundingId ?? '',
   }).finish();
 }
@@ -264,6 +266,7 @@ function loadCluster(state: StoreState, value: Uint8Array): void {
     raiseBy,
     version: versionFromWire(routingVersion),
     ...level2FromWire(added),
+    ...grantFromWire(added),
     ...optional('foundingId', added.foundingId === '' ? undefined : added.foundingId),
   });
 }

@@ -6,14 +6,14 @@ import { keySectionCountOf, servedKeySlotsOf, showKeySlots } from '../../model/k
 import { waitMsOf } from '../../model/lease.js';
 import { DEFAULT_POLICY } from '../../model/policy.js';
 import { checkSetChange, keySetOf, LINK_LEVEL, NO_SETS, parseSetMap, type SetEntry, type SetMap } from '../../model/sets.js';
-import { writeTimeoutMsOf } from '../../model/stable.js';
 import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
 import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
 import { IMPORTS_LEVEL, withSpans } from './imports.js';
 import { bumpVersion, recordAudit, type RaiseOutcome, type Refusal, refuse, refuseSuperseded, type Result } from './result.js';
 import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
-import type { Cluster, StoreState } from './state.js';
+import { clusterOf, type StoreState } from './state.js';
+import { applyLowerWriteTimeout, applyRaiseWriteTimeout, finishLowering } from './write-timeout.js';
 
 export type { RaiseOutcome, Refusal, Result } from './result.js';
 
@@ -60,6 +60,7 @@ export function apply(state: StoreState, command: Command, entryTerm: number): R
     case 'setLease':
       return applySetLease(state, command, entryTerm);
     case 'settleWait':
+    case 'settleWriteTimeout':
       return applySettleWait(state, command, entryTerm);
     case 'raiseLevel':
       return applyRaiseLevel(state, command, entryTerm);
@@ -69,6 +70,8 @@ export function apply(state: StoreState, command: Command, entryTerm: number): R
       return applyRetireKeys(state, command, entryTerm);
     case 'raiseWriteTimeout':
       return applyRaiseWriteTimeout(state, command, entryTerm);
+    case 'lowerWriteTimeout':
+      return applyLowerWriteTimeout(state, command, entryTerm);
     case 'recordImport':
       return applyRecordImport(state, command);
     case 'setSets':
@@ -283,11 +286,16 @@ function applySetLease(state: StoreState, command: CommandOf<'setLease'>, entryT
   return { type: 'done' };
 }
 
-/** Shortens the wait after one leader has waited out all longer leases (allocation rule 23). */
-function applySettleWait(state: StoreState, { arbiterTerm, leaseNumber }: CommandOf<'settleWait'>, entryTerm: number): Result {
+/** Shortens a wait after one leader has waited out all longer leases (allocation rule 23) or write timeouts. */
+function applySettleWait(
+  state: StoreState,
+  { type, arbiterTerm, leaseNumber }: CommandOf<'settleWait' | 'settleWriteTimeout'>,
+  entryTerm: number,
+): Result {
   const cluster = clusterOf(state);
   if (arbiterTerm !== entryTerm) return refuse('UNAVAILABLE', `waited in term ${arbiterTerm}, but the entry is of term ${entryTerm}`);
   if (leaseNumber !== cluster.leaseNumber) return refuse('UNAVAILABLE', `waited for lease ${leaseNumber}, but it is ${cluster.leaseNumber}`);
+  if (type === 'settleWriteTimeout') return finishLowering(state);
   state.setCluster({ ...cluster, waitMs: waitMsOf(cluster.lease) });
   return { type: 'done' };
 }
@@ -338,21 +346,6 @@ function applyRetireKeys(state: StoreState, command: AuditInfo, entryTerm: numbe
   state.setCluster({ ...cluster, keySlots: { ...served, isRetired: true } });
   bumpVersion(state);
   recordAudit(state, { ...command, kind: 'retireKeys', term: entryTerm });
-  return { type: 'done' };
-}
-
-/** With a shorter timeout, readers would pass the numbers of writers that still rely on the longer one. */
-function applyRaiseWriteTimeout(state: StoreState, command: CommandOf<'raiseWriteTimeout'>, entryTerm: number): Result {
-  const cluster = clusterOf(state);
-  const { writeTimeoutMs } = command;
-  const committedMs = writeTimeoutMsOf(cluster);
-  if (state.level < KEYS_LEVEL) return refuse('INVALID_ARGUMENT', `a write timeout needs cluster level ${KEYS_LEVEL}, and it is ${state.level}`);
-  if (writeTimeoutMs < committedMs)
-    return refuse('INVALID_ARGUMENT', `the write timeout can only be raised: it is ${committedMs}ms, got ${writeTimeoutMs}ms`);
-  if (writeTimeoutMs === committedMs) return { type: 'done' };
-  state.setCluster({ ...cluster, writeTimeoutMs });
-  bumpVersion(state);
-  recordAudit(state, { ...command, kind: 'raiseWriteTimeout', term: entryTerm });
   return { type: 'done' };
 }
 
@@ -508,9 +501,4 @@ function changeSections(state: StoreState, range: RangeBounds, change: (before: 
     changedCount += uniform.sectionCount;
   }
   return changedCount;
-}
-
-function clusterOf({ cluster }: StoreState): Cluster {
-  assert(cluster !== undefined, 'settings exist once the cluster is initialised');
-  return cluster;
 }

@@ -38,8 +38,10 @@ export interface Cluster {
   readonly keySlots?: KeySlots;
   /** Absent while the default applies (model/stable.ts). */
   readonly writeTimeoutMs?: number;
+  /** Set while the write timeout is being lowered to it. */
+  readonly grantMs?: number;
   readonly lease: LeaseTerms;
-  /** The number of times that the lease terms have changed. */
+  /** The number of times that the lease terms have changed or the write timeout was lowered. */
   readonly leaseNumber: number;
   /** How long the arbiter waits for a lease to expire. It is temporarily longer after the lease was shortened. */
   readonly waitMs: number;
@@ -423,7 +425,7 @@ export class StoreState {
     return window;
   }
 
-  #makeTable({ clusterId, foundingId, version, geometry, keySlots, writeTimeoutMs, lease }: Cluster): RoutingTable {
+  #makeTable({ clusterId, foundingId, version, geometry, keySlots, writeTimeoutMs, grantMs, lease }: Cluster): RoutingTable {
     const allocs = this.allocs.filter((alloc) => alloc.state !== 'gone');
     const indexOf = new Map(allocs.map(({ incarnation }, index) => [incarnation, index]));
     // A superseded or gone incarnation has no index. Its sections are not served until its lease has expired.
@@ -443,6 +445,7 @@ export class StoreState {
       ...optional('foundingId', foundingId),
       ...optional('keySlots', keySlots),
       ...optional('writeTimeoutMs', writeTimeoutMs),
+      ...optional('grantMs', grantMs),
       ...(lease.driftPpm === DEFAULT_LEASE_TERMS.driftPpm ? {} : { driftPpm: lease.driftPpm }),
       ...(lease.marginMs === DEFAULT_LEASE_TERMS.marginMs ? {} : { marginMs: lease.marginMs }),
     };
@@ -466,4 +469,9 @@ function isAlikeWindow(one: Section, other: Section): boolean {
     one.isQuiet === other.isQuiet &&
     isSameHandoff(one.handoff, other.handoff)
   );
+}
+
+export function clusterOf({ cluster }: StoreState): Cluster {
+  assert(cluster !== undefined, 'settings exist once the cluster is initialised');
+  return cluster;
 }

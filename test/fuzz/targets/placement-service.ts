@@ -66,5 +66,6 @@ function placementOn(node: StageNode): PlacementPort {
     rebalance: () => Promise.resolve([]),
     waitLeftMs: () => 1234.4,
     callsPerSecond: () => 7,
+    loweringLeftMs: () => 0,
   };
 }

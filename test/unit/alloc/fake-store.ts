@@ -39,6 +39,7 @@ export class FakeStore implements StorePort {
   raiseBy = 100n;
   keySlots: KeySlots | undefined;
   writeTimeoutMs: number | undefined;
+  grantMs: number | undefined;
   stores: readonly StoreEndpoint[] = [];
   /** The addresses of AllocSvrs that a real client is to reach, by id. */
   readonly addresses = new Map<string, string>();
@@ -112,6 +113,7 @@ export class FakeStore implements StorePort {
       stores: this.stores,
       ...optional('keySlots', this.keySlots),
       ...optional('writeTimeoutMs', this.writeTimeoutMs),
+      ...optional('grantMs', this.grantMs),
       runs: this.sections.map(({ owner, epoch }) => ({
         sectionCount: 1,
         alloc: owner === undefined ? undefined : ids.indexOf(owner),

@@ -59,6 +59,11 @@ class FakePort implements ArbiterPort {
     return Promise.resolve(undefined);
   }
 
+  settleWriteTimeout(): Promise<string | undefined> {
+    this.current = { ...this.current!, oldWriteWaitMs: undefined };
+    return Promise.resolve(undefined);
+  }
+
   #take(kind: 'assign' | 'planMove', decision: Decision): Promise<string | undefined> {
     this.decisions.push({ ...decision, kind });
     const carryOut = (): void => {
@@ -389,6 +394,40 @@ describe('arbiter', () => {
     expect(port.settled).to.deep.equal([]);
     await pass(LOOK_MS * 3, a, b);
     expect(port.settled).to.deep.equal([2]);
+  });
+
+  describe('a lowering of the write timeout', () => {
+    const OLD_MS = 12_000;
+    const beginLowering = (waitMs = WAIT_MS) =>
+      begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs, oldWriteWaitMs: OLD_MS, leaseNumber: 1 }));
+    const expectEndAfter = async (ms: number): Promise<void> => {
+      expect(arbiter.loweringLeftMs()).to.equal(ms);
+      await pass(ms - 1, a, b);
+      expect(port.current?.oldWriteWaitMs).to.equal(OLD_MS);
+      await pass(1, a, b);
+      expect([port.current?.oldWriteWaitMs, arbiter.loweringLeftMs()]).to.deep.equal([undefined, 0]);
+    };
+
+    it("ends after the lease's wait plus the readers' old wait", async () => {
+      beginLowering();
+      await expectEndAfter(WAIT_MS + OLD_MS);
+    });
+
+    it('waits out a longer former lease, although the wait for leases shrinks meanwhile', async () => {
+      beginLowering(WAIT_MS * 2);
+      await expectEndAfter(WAIT_MS * 2 + OLD_MS);
+      expect(port.settled).to.deep.equal([1]);
+    });
+
+    const RESTARTS = { 'a new term': () => arbiter.lead(), 'another lowering': () => (port.current = { ...port.current!, leaseNumber: 2 }) };
+    for (const [what, restart] of Object.entries(RESTARTS)) {
+      it(`starts over with ${what}`, async () => {
+        beginLowering();
+        await pass(OLD_MS, a, b);
+        restart();
+        await expectEndAfter(WAIT_MS + OLD_MS);
+      });
+    }
   });
 
   it('says why nothing is decided, once, and when that is over', async () => {

@@ -122,6 +122,16 @@ describe('arbiter port', () => {
     expect(node.proposed[0]).to.deep.include({ type: 'settleWait', ...settled });
   });
 
+  it("shows the readers' old wait while the write timeout is being lowered", async () => {
+    const store = TestReplica.with(A);
+    store.state.setLevel(3);
+    store.run({ type: 'lowerWriteTimeout', writeTimeoutMs: 1_000, reason: '', atMs: 0 });
+    const { port } = join(store);
+    expect(port.view()?.oldWriteWaitMs).to.be.above(10_000);
+    expect(await port.settleWriteTimeout({ arbiterTerm: 5, leaseNumber: 1 })).to.equal(undefined);
+    expect(port.view()?.oldWriteWaitMs).to.equal(undefined);
+  });
+
   it('resolves with a refusal, which is a fate too, and rejects when the fate is that the term ended', async () => {
     const { node, port } = join(TestReplica.with(A));
     const decision = { arbiterTerm: 4, basedOn: port.view()!.version, moves: [], cause: 'operator' as const, reason: 'of a former term' };

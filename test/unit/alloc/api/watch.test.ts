@@ -1,6 +1,6 @@
 import { expect } from 'chai';
 import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
-import { counterOf, type FakeWatch, ServiceFixture } from './service-fixture.js';
+import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
 
 describe('early readers of an AllocSvr', () => {
   const counter = counterOf(7n);
@@ -13,6 +13,14 @@ describe('early readers of an AllocSvr', () => {
     for (const id of ['dead', 'b', 'c']) await reserve(id);
   });
   afterEach(() => fixture.finish());
+
+  it('wait for the old write timeout while writers already get the lower one', async () => {
+    fixture.store.grantMs = 100;
+    fixture.store.assign('a', 1);
+    fixture.store.push();
+    expect(await reserve('new')).to.include({ lastsMs: 100 });
+    expect(await fixture.call('stable', { counter })).to.include({ latestStableInMs: STABLE_AFTER_MS });
+  });
 
   describe('a long poll with a token', () => {
     async function waitedMs({ withToken = true, after = 0n }, act: () => Promise<unknown>): Promise<number> {

@@ -53,6 +53,7 @@ function alloc(id: number, change: { readonly isServing?: boolean } = {}): NodeA
     isServing: true,
     leaseLeftMs: 1n,
     sectionCount: 5,
+    plainCount: 0n,
     handedOutCount: 0n,
     residentUidCount: 0n,
     sections: [],

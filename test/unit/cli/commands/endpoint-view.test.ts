@@ -36,6 +36,7 @@ function alloc(isServing: boolean, clusterId = 'c'): NodeAnswer {
     isServing,
     leaseLeftMs: 5n,
     sectionCount: 7,
+    plainCount: 0n,
     handedOutCount: 0n,
     residentUidCount: 0n,
     sections: [],

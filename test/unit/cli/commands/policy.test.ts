@@ -1,9 +1,17 @@
 import { expect } from 'chai';
-import { changedLease, changedPolicy, type LeaseFlags, type PolicyFlags } from '../../../../src/cli/commands/policy.js';
+import {
+  changedLease,
+  changedPolicy,
+  type LeaseFlags,
+  plainTrafficOf,
+  plannedTiming,
+  type PolicyFlags,
+} from '../../../../src/cli/commands/policy.js';
 import { leaseText, policyText } from '../../../../src/cli/placement-rows.js';
 import { parseAllocId } from '../../../../src/model/ids.js';
 import { DEFAULT_LEASE_TERMS } from '../../../../src/model/lease.js';
 import { DEFAULT_POLICY, type Policy } from '../../../../src/model/policy.js';
+import type { Inspection } from '../../../../src/telemetry/cluster-health.js';
 
 const NO_FLAGS: PolicyFlags = { placement: undefined, standby: undefined, moves: undefined, silentShare: undefined };
 const NO_CHANGE: LeaseFlags = { lease: undefined, drift: undefined, margin: undefined };
@@ -62,5 +70,27 @@ describe('lease set', () => {
     expect(leaseText({ ...DEFAULT_LEASE_TERMS, waitMs: 3184 })).to.equal(
       'lease 2600ms, drift 8.5%, margin 100ms: a silent AllocSvr is waited for 3184ms',
     );
+  });
+});
+
+describe('lease set --write-timeout', () => {
+  it('plans a lowering for as long as readers wait for a longer timeout', () => {
+    const timing = (writeTimeoutMs: number) => ({ lease: { ...DEFAULT_LEASE_TERMS, waitMs: 3_184 }, writeTimeoutMs });
+    const lowered = plannedTiming(timing(10_000), timing(1_000));
+    expect(lowered.lowering).to.deep.equal({ fromMs: 10_000, leftMs: 3_184 + 11_958 });
+    expect([5_000, 10_000].map((ms) => plannedTiming(lowered, timing(ms)).lowering?.fromMs)).to.deep.equal([10_000, undefined]);
+  });
+
+  it('shows the plain numbers of each AllocSvr, and says when it cannot', () => {
+    const inspection = (uptimeMs: bigint, plainCount: bigint) => {
+      const status = { uptimeMs, knownLevel: 3, version: '0.2.0', role: { $case: 'alloc', value: { plainCount } } };
+      const answers = [{ address: 'a', status }, { address: 'b', status: { ...status, knownLevel: 2 } }, { address: 'c' }];
+      return { table: { allocs: answers.map(({ address }) => ({ id: address, address })) }, answers } as unknown as Inspection;
+    };
+    expect(plainTrafficOf(inspection(60_000n, 10n), inspection(60_500n, 17n))).to.deep.equal([
+      'a: 7 plain numbers in the last 500ms, and 17 since its start 1m0s ago',
+      'b: its plain numbers are unknown, because it runs 0.2.0',
+      'c: its plain numbers are unknown, because it did not answer twice',
+    ]);
   });
 });

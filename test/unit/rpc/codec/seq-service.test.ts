@@ -16,6 +16,7 @@ describe('table codec', () => {
     marginMs: undefined,
     formerClusterIds: [],
     foundingId: '',
+    grantMs: 0,
     runs: Array.from({ length: 300 }, (_, at) => ({ sectionCount: 1, alloc: at % 2, epoch: BigInt(at) })),
   };
   const call = withRoutingTable(RouteServiceService.getRoute, 1);

@@ -54,6 +54,10 @@ export class StubPlacement implements PlacementPort {
   refusal: SeqError | undefined;
   readonly asked: unknown[] = [];
 
+  loweringLeftMs(): number {
+    return 1_234.5;
+  }
+
   plan(): readonly PlannedMove[] {
     return this.moves;
   }

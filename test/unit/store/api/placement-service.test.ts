@@ -360,16 +360,30 @@ describe('PlacementService', () => {
       node.state.setLevel(1);
       const { hash } = node.store.replica;
       await refusal(enable());
-      await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '' }, CALL));
+      await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 20_000, reason: '', allowLower: false }, CALL));
       await refusal(channel.call(Placement.recordImport, { spans: [] }, CALL));
       await channel.call(Placement.retireKeys, { reason: '' }, CALL);
       expect(node.store.replica.hash).to.equal(hash);
     });
 
+    it("lower the write timeout only with the operator's word and at level 3, and report the progress", async () => {
+      const lower = (allowLower: boolean) => channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 1_000, reason: '', allowLower }, CALL);
+      node.state.setLevel(2);
+      const { hash } = node.store.replica;
+      expect((await refusal(lower(true))).code).to.equal('INVALID_ARGUMENT');
+      expect(node.store.replica.hash).to.equal(hash);
+      node.state.setLevel(3);
+      expect((await refusal(lower(false))).message).to.include('can only be raised');
+      await lower(true);
+      expect(await channel.call(Placement.getArbiter, {}, CALL)).to.include({ grantMs: 1_000, loweringLeftMs: 1_235 });
+    });
+
     it('refuse values that no replica could read', async () => {
       for (const change of [{ slotCount: 2 ** 32 - 1 }, { bump: 2n ** 63n }])
         expect((await refusal(enable(change))).code).to.equal('INVALID_ARGUMENT');
-      expect((await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 0, reason: '' }, CALL))).message).to.include('100ms to 1h');
+      expect(
+        (await refusal(channel.call(Placement.raiseWriteTimeout, { writeTimeoutMs: 0, reason: '', allowLower: false }, CALL))).message,
+      ).to.include('100ms to 1h');
     });
 
     it('require a bump after a restore', async () => {

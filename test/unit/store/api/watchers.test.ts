@@ -117,6 +117,7 @@ function tableFor(id: string, { generation, value }: Version): Assignment {
     clusterId: '',
     formerClusterIds: [],
     foundingId: '',
+    grantMs: 0,
   };
   return { routing, windows: [], incoming: [] };
 }

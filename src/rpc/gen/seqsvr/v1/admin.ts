@@ -457,6 +457,8 @@ export interface AllocStatus {
   residentUidCount: bigint;
   /** The sections that use the most memory, at most 100. */
   sections: SectionUse[];
+  /** The part of `handed_out_count` that had no reservation. 0 before release 0.3.0. */
+  plainCount: bigint;
 }
 
 /** The in-memory state of a section on its owner. */
@@ -3252,6 +3254,7 @@ function createBaseAllocStatus(): AllocStatus {
     handedOutCount: 0n,
     residentUidCount: 0n,
     sections: [],
+    plainCount: 0n,
   };
 }
 
@@ -3292,6 +3295,12 @@ export const AllocStatus: MessageFns<AllocStatus> = {
     }
     for (const v of message.sections) {
       SectionUse.encode(v!, writer.uint32(74).fork()).join();
+    }
+    if (message.plainCount !== 0n) {
+      if (BigInt.asUintN(64, message.plainCount) !== message.plainCount) {
+        throw new globalThis.Error("value provided for field message.plainCount of type uint64 too large");
+      }
+      writer.uint32(80).uint64(message.plainCount);
     }
     return writer;
   },
@@ -3379,6 +3388,14 @@ export const AllocStatus: MessageFns<AllocStatus> = {
             }
 
             message.sections.push(SectionUse.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.plainCount = reader.uint64() as bigint;
             continue;
           }
         }

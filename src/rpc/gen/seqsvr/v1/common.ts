@@ -56,7 +56,7 @@ export interface RoutingTable {
     | KeyRouting
     | undefined;
   /**
-   * How long a writer may take from asking for a number until its record is visible. Only ever raised. Absent: 10,000.
+   * How long a writer may take from asking for a number until its record is visible. Absent: 10,000.
    * A number is stable write_timeout_ms x (1 + drift) / (1 - drift) + margin_ms after it was handed out.
    */
   writeTimeoutMs?:
@@ -75,6 +75,8 @@ export interface RoutingTable {
    * cluster founded before 0.3.0. A client should send `cluster_id/founding_id` in the header `seqsvr-founding`.
    */
   foundingId: string;
+  /** The time that new writers get while the write timeout is being lowered to it. Readers ignore it. 0: no lowering. */
+  grantMs: number;
 }
 
 /**
@@ -395,6 +397,7 @@ function createBaseRoutingTable(): RoutingTable {
     driftPpm: undefined,
     marginMs: undefined,
     foundingId: "",
+    grantMs: 0,
   };
 }
 
@@ -435,6 +438,9 @@ export const RoutingTable: MessageFns<RoutingTable> = {
     }
     if (message.foundingId !== "") {
       writer.uint32(98).string(message.foundingId);
+    }
+    if (message.grantMs !== 0) {
+      writer.uint32(160).uint32(message.grantMs);
     }
     return writer;
   },
@@ -546,6 +552,14 @@ export const RoutingTable: MessageFns<RoutingTable> = {
             }
 
             message.foundingId = reader.string();
+            continue;
+          }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.grantMs = reader.uint32();
             continue;
           }
         }

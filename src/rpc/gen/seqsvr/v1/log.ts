@@ -75,6 +75,12 @@ export interface Command {
     | //
     /** Records how far an import lifted sections. Requires cluster level 3. */
     { $case: "recordImport"; value: RecordImportCommand }
+    | //
+    /** Gives new writers less time. Requires cluster level 3. */
+    { $case: "lowerWriteTimeout"; value: LowerWriteTimeoutCommand }
+    | //
+    /** Shortens the readers' wait after the write timeout was lowered. Requires cluster level 3. */
+    { $case: "settleWriteTimeout"; value: SettleWaitCommand }
     | undefined;
 }
 
@@ -412,6 +418,16 @@ export interface RaiseWriteTimeoutCommand {
   atUnixMs: bigint;
 }
 
+/** Sets ClusterRecord.grant_ms. Rejected if writers already get less time. */
+export interface LowerWriteTimeoutCommand {
+  /** The new write timeout. */
+  writeTimeoutMs: number;
+  /** The requester and the reason, for the audit trail. */
+  reason: string;
+  /** The time of the request, in Unix ms. Informational only. */
+  atUnixMs: bigint;
+}
+
 /** Tells growth by an import from traffic, for the bump of a restore. It changes no section. */
 export interface RecordImportCommand {
   /** At most 1,000 spans. */
@@ -560,7 +576,7 @@ export interface ClusterRecord {
     | undefined;
   /** The number of audit records ever written. */
   auditCount: bigint;
-  /** The number of lease changes so far. */
+  /** The number of lease changes and lowerings of the write timeout so far. */
   leaseNumber: bigint;
   /** Requires cluster level 2. Absent: the set has no key slots. */
   keySlots?:
@@ -572,6 +588,8 @@ export interface ClusterRecord {
     | undefined;
   /** 32 hex digits that differ with each founding. Empty unless the cluster was founded at cluster level 3 or above. */
   foundingId: string;
+  /** See RoutingTable.grant_ms. Requires cluster level 3. */
+  grantMs: number;
 }
 
 /**
@@ -678,6 +696,12 @@ export const Command: MessageFns<Command> = {
         break;
       case "recordImport":
         RecordImportCommand.encode(message.command.value, writer.uint32(170).fork()).join();
+        break;
+      case "lowerWriteTimeout":
+        LowerWriteTimeoutCommand.encode(message.command.value, writer.uint32(178).fork()).join();
+        break;
+      case "settleWriteTimeout":
+        SettleWaitCommand.encode(message.command.value, writer.uint32(186).fork()).join();
         break;
     }
     return writer;
@@ -865,6 +889,25 @@ export const Command: MessageFns<Command> = {
             }
 
             message.command = { $case: "recordImport", value: RecordImportCommand.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 22: {
+            if (tag !== 178) {
+              break;
+            }
+
+            message.command = {
+              $case: "lowerWriteTimeout",
+              value: LowerWriteTimeoutCommand.decode(reader, reader.uint32()),
+            };
+            continue;
+          }
+          case 23: {
+            if (tag !== 186) {
+              break;
+            }
+
+            message.command = { $case: "settleWriteTimeout", value: SettleWaitCommand.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2995,6 +3038,77 @@ export const RaiseWriteTimeoutCommand: MessageFns<RaiseWriteTimeoutCommand> = {
   },
 };
 
+function createBaseLowerWriteTimeoutCommand(): LowerWriteTimeoutCommand {
+  return { writeTimeoutMs: 0, reason: "", atUnixMs: 0n };
+}
+
+export const LowerWriteTimeoutCommand: MessageFns<LowerWriteTimeoutCommand> = {
+  encode(message: LowerWriteTimeoutCommand, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.writeTimeoutMs !== 0) {
+      writer.uint32(8).uint32(message.writeTimeoutMs);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    if (message.atUnixMs !== 0n) {
+      if (BigInt.asUintN(64, message.atUnixMs) !== message.atUnixMs) {
+        throw new globalThis.Error("value provided for field message.atUnixMs of type uint64 too large");
+      }
+      writer.uint32(24).uint64(message.atUnixMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LowerWriteTimeoutCommand {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLowerWriteTimeoutCommand();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.writeTimeoutMs = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.atUnixMs = reader.uint64() as bigint;
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseRecordImportCommand(): RecordImportCommand {
   return { spans: [] };
 }
@@ -3875,6 +3989,7 @@ function createBaseClusterRecord(): ClusterRecord {
     keySlots: undefined,
     writeTimeoutMs: undefined,
     foundingId: "",
+    grantMs: 0,
   };
 }
 
@@ -3924,6 +4039,9 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
     }
     if (message.foundingId !== "") {
       writer.uint32(98).string(message.foundingId);
+    }
+    if (message.grantMs !== 0) {
+      writer.uint32(160).uint32(message.grantMs);
     }
     return writer;
   },
@@ -4035,6 +4153,14 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
             }
 
             message.foundingId = reader.string();
+            continue;
+          }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.grantMs = reader.uint32();
             continue;
           }
         }

@@ -54,7 +54,13 @@ export interface GetArbiterResponse {
    * The number of sections that nobody serves although the routing table names an owner, because that
    * owner's lease has expired. They are not part of unassigned_count. Absent: none.
    */
-  expiredCount?: number | undefined;
+  expiredCount?:
+    | number
+    | undefined;
+  /** See RoutingTable.grant_ms. */
+  grantMs: number;
+  /** The time until `write_timeout_ms` becomes `grant_ms`, unless the leader or the lease changes. */
+  loweringLeftMs: number;
 }
 
 export interface AllocView {
@@ -369,6 +375,11 @@ export interface RaiseWriteTimeoutRequest {
   writeTimeoutMs: number;
   /** The requester and the reason, for the audit trail. */
   reason: string;
+  /**
+   * Confirms that writers without a reservation, who cannot be told of a shorter timeout, keep to it. Lowering needs
+   * cluster level 3.
+   */
+  allowLower: boolean;
 }
 
 export interface RaiseWriteTimeoutResponse {
@@ -429,6 +440,8 @@ function createBaseGetArbiterResponse(): GetArbiterResponse {
     allocs: [],
     writeTimeoutMs: undefined,
     expiredCount: undefined,
+    grantMs: 0,
+    loweringLeftMs: 0,
   };
 }
 
@@ -466,6 +479,12 @@ export const GetArbiterResponse: MessageFns<GetArbiterResponse> = {
     }
     if (message.expiredCount !== undefined) {
       writer.uint32(80).uint32(message.expiredCount);
+    }
+    if (message.grantMs !== 0) {
+      writer.uint32(88).uint32(message.grantMs);
+    }
+    if (message.loweringLeftMs !== 0) {
+      writer.uint32(96).uint32(message.loweringLeftMs);
     }
     return writer;
   },
@@ -561,6 +580,22 @@ export const GetArbiterResponse: MessageFns<GetArbiterResponse> = {
             }
 
             message.expiredCount = reader.uint32();
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.grantMs = reader.uint32();
+            continue;
+          }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.loweringLeftMs = reader.uint32();
             continue;
           }
         }
@@ -2862,7 +2897,7 @@ export const RetireKeysResponse: MessageFns<RetireKeysResponse> = {
 };
 
 function createBaseRaiseWriteTimeoutRequest(): RaiseWriteTimeoutRequest {
-  return { writeTimeoutMs: 0, reason: "" };
+  return { writeTimeoutMs: 0, reason: "", allowLower: false };
 }
 
 export const RaiseWriteTimeoutRequest: MessageFns<RaiseWriteTimeoutRequest> = {
@@ -2872,6 +2907,9 @@ export const RaiseWriteTimeoutRequest: MessageFns<RaiseWriteTimeoutRequest> = {
     }
     if (message.reason !== "") {
       writer.uint32(18).string(message.reason);
+    }
+    if (message.allowLower !== false) {
+      writer.uint32(24).bool(message.allowLower);
     }
     return writer;
   },
@@ -2903,6 +2941,14 @@ export const RaiseWriteTimeoutRequest: MessageFns<RaiseWriteTimeoutRequest> = {
             }
 
             message.reason = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.allowLower = reader.bool();
             continue;
           }
         }
@@ -3213,7 +3259,10 @@ export const PlacementServiceService = {
     responseSerialize: (value: RetireKeysResponse): Buffer => Buffer.from(RetireKeysResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RetireKeysResponse => RetireKeysResponse.decode(value),
   },
-  /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
+  /**
+   * Changes the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without
+   * `allow_lower`.
+   */
   raiseWriteTimeout: {
     path: "/seqsvr.v1.PlacementService/RaiseWriteTimeout" as const,
     requestStream: false as const,
@@ -3283,7 +3332,10 @@ export interface PlacementServiceServer extends UntypedServiceImplementation {
   enableKeys: handleUnaryCall<EnableKeysRequest, EnableKeysResponse>;
   /** Stops this set from serving keys, permanently. Call it BEFORE the set is added to another set's map. */
   retireKeys: handleUnaryCall<RetireKeysRequest, RetireKeysResponse>;
-  /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
+  /**
+   * Changes the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without
+   * `allow_lower`.
+   */
   raiseWriteTimeout: handleUnaryCall<RaiseWriteTimeoutRequest, RaiseWriteTimeoutResponse>;
   /**
    * Records how far an import lifted sections, so that a restore does not take it for traffic. Repeating a call is
@@ -3558,7 +3610,10 @@ export interface PlacementServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RetireKeysResponse) => void,
   ): ClientUnaryCall;
-  /** Raises the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink. */
+  /**
+   * Changes the write timeout. Fails with INVALID_ARGUMENT below cluster level 2, or if the timeout would shrink without
+   * `allow_lower`.
+   */
   raiseWriteTimeout(
     request: RaiseWriteTimeoutRequest,
     callback: (error: ServiceError | null, response: RaiseWriteTimeoutResponse) => void,

@@ -1,0 +1,81 @@
+import { expect } from 'chai';
+import { diffTables } from '../../../../src/model/routing-delta.js';
+import { grantMsOf, writeTimeoutMsOf } from '../../../../src/model/stable.js';
+import { tableFromWire, tableToWire } from '../../../../src/rpc/codec/model.js';
+import { restoreState } from '../../../../src/store/snapshot/restart-state.js';
+import { downgradeSnapshot } from '../../../../src/store/snapshot/source-downgrade.js';
+import type { Command } from '../../../../src/store/state/command.js';
+import { Replica } from '../../../../src/store/state/replica.js';
+import type { StoreState } from '../../../../src/store/state/state.js';
+import { dump, GENERATION, INIT, MOTIVE, TestReplica } from '../fixture.js';
+
+const TERM = 4;
+const MEMBER = { id: 1, name: 's1', nodeUuid: '1'.repeat(32), peerAddress: 's:2', address: 's:1' };
+const raise = (writeTimeoutMs: number): Command => ({ type: 'raiseWriteTimeout', writeTimeoutMs, ...MOTIVE });
+const lower = (writeTimeoutMs: number): Command => ({ type: 'lowerWriteTimeout', writeTimeoutMs, ...MOTIVE });
+const settle = (leaseNumber: number, arbiterTerm = TERM): Command => ({ type: 'settleWriteTimeout', arbiterTerm, leaseNumber });
+
+function storeAfter(commands: readonly Command[], level = 3): TestReplica {
+  const store = new TestReplica();
+  for (const command of [{ ...INIT, level, members: [MEMBER] }, ...commands]) expect(store.run(command, TERM).type).to.equal('done');
+  return store;
+}
+
+/** Returns the writers' time and the timeout that readers wait for, as an AllocSvr receives them. */
+function timesOf(state: StoreState): readonly number[] {
+  const table = tableFromWire(tableToWire(state.table()!));
+  return [grantMsOf(table), writeTimeoutMsOf(table)];
+}
+
+function stateOf(snapshot: Uint8Array): StoreState {
+  const replica = new Replica(new Map(), () => undefined);
+  replica.restore(replica.parseSnapshot(snapshot)!);
+  return replica.state;
+}
+
+describe('lowering the write timeout', () => {
+  const ROWS: readonly (readonly [string, readonly Command[], readonly number[]])[] = [
+    ["shortens only the writers' time at first", [lower(1_000)], [1_000, 10_000]],
+    ["shortens the readers' wait with the second entry", [lower(1_000), settle(1)], [1_000, 1_000]],
+    ['is not restarted by a repeated request', [lower(1_000), lower(1_000), settle(1)], [1_000, 1_000]],
+    ['keeps the wait through a small raise', [lower(1_000), raise(5_000)], [5_000, 10_000]],
+    ['ends at the value of a small raise', [lower(1_000), raise(5_000), settle(1)], [5_000, 5_000]],
+    ['is cancelled by a large raise', [lower(1_000), raise(20_000)], [20_000, 20_000]],
+  ];
+  for (const [what, commands, times] of ROWS) it(what, () => expect(timesOf(storeAfter(commands).state)).to.deep.equal(times));
+
+  const REFUSED: readonly (readonly [string, readonly Command[], Command, number?])[] = [
+    ['below cluster level 3', [], lower(1_000), 2],
+    ['to a higher value', [lower(1_000)], lower(2_000)],
+    ['by a raise', [lower(1_000)], raise(500)],
+    ['at its end if another leader waited', [lower(1_000)], settle(1, TERM - 1)],
+    ['at its end if the leader waited for an earlier lowering', [lower(1_000), raise(10_000), lower(1_000)], settle(1)],
+    ['at its end if it was cancelled', [lower(1_000), raise(10_000)], settle(1)],
+  ];
+  for (const [when, commands, refused, level] of REFUSED) {
+    it(`is refused ${when}`, () => {
+      const store = storeAfter(commands, level);
+      const before = dump(store.state);
+      expect(store.run(refused, TERM).type).to.equal('refused');
+      expect(dump(store.state)).to.deep.equal(before);
+    });
+  }
+
+  it('sends each step as a whole table of a new version', () => {
+    const store = storeAfter([]);
+    for (const command of [lower(1_000), raise(2_000), settle(1)]) {
+      const before = store.state.table()!;
+      store.run(command, TERM);
+      expect([store.state.version.value, diffTables(before, store.state.table()!)]).to.deep.equal([before.version.value + 1, undefined]);
+    }
+  });
+
+  it('continues after a restore, and is left out of a snapshot for an older seqctl', () => {
+    const { replica, state } = storeAfter([lower(1_000)]);
+    const restored = stateOf(replica.snapshot());
+    restoreState(restored, { generation: GENERATION + 1, bump: 5n, clusterId: 'e'.repeat(32), members: [MEMBER], isRehearsal: false });
+    expect(timesOf(restored)).to.deep.equal([1_000, 10_000]);
+    const { data } = downgradeSnapshot(replica.snapshot(), { cluster: state.cluster!, lineage: [] });
+    expect(timesOf(stateOf(data))).to.deep.equal([10_000, 10_000]);
+  });
+});
