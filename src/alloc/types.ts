@@ -14,12 +14,12 @@ export interface CounterLocation {
 
 export type LocatedOperation = Operation<CounterLocation>;
 
-export interface Locator {
+export interface Locator<Counter = CounterLocation> {
   /**
    * Finds the counter of a uid or of a key's bytes. `known` is the version of the caller's table. Throws INVALID_ARGUMENT
    * if the set has no such counter, and UNAVAILABLE if the node cannot tell yet.
    */
-  locate(name: bigint | Buffer, known: Version): CounterLocation;
+  locate(name: bigint | Buffer, known: Version): Counter;
 }
 
 /** Maps each section of a STRICT call to the allocator confirmed after the call arrived, or to an error. */

@@ -6,7 +6,7 @@ import type { Span } from '../base/tracing.js';
 import { splitAddress } from '../model/address.js';
 import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
-import { RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
+import { BATCH_ITEMS_MAX, RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
 import { TlsIdentity } from '../rpc/auth/tls.js';
 import { type Dialer, grpcDialer } from '../rpc/client/channel-pool.js';
 import type { Transport } from '../rpc/transport.js';
@@ -182,7 +182,6 @@ const CALL_KEYS: ReadonlySet<string> = new Set(['signal', 'timeoutMs', 'strict']
 const UID_CALL_KEYS: ReadonlySet<string> = new Set(['floor', ...CALL_KEYS]);
 const RESERVE_KEYS: ReadonlySet<string> = new Set(['id', ...UID_CALL_KEYS]);
 const SETTLE_KEYS: ReadonlySet<string> = new Set(['seq', 'cancel', ...CALL_KEYS]);
-const STABILITY_QUERIES_MAX = 1_000;
 const STABLE_KEYS: ReadonlySet<string> = new Set(['after', 'waitMs', ...CALL_KEYS]);
 const STABILITY_KEYS: ReadonlySet<string> = new Set(['token', ...STABLE_KEYS]);
 const WAIT_KEYS: ReadonlySet<string> = new Set(['waitMs', ...CALL_KEYS]);
@@ -295,8 +294,8 @@ export function parseStableOptions(options: StabilityOptions, defaultAfter?: big
 export function checkStabilityQueries(queries: readonly object[], options: object): void {
   checkObject(options, 'options of stabilityMany', WAIT_KEYS);
   if (!Array.isArray(queries)) throw invalid(`queries must be an array, got ${show(queries)}`);
-  if (queries.length < 1 || queries.length > STABILITY_QUERIES_MAX)
-    throw invalid(`stabilityMany takes 1 to ${STABILITY_QUERIES_MAX} queries, got ${queries.length}`);
+  if (queries.length < 1 || queries.length > BATCH_ITEMS_MAX)
+    throw invalid(`stabilityMany takes 1 to ${BATCH_ITEMS_MAX} queries, got ${queries.length}`);
   for (const query of queries) checkObject(query, 'a query of stabilityMany', QUERY_KEYS);
 }
 

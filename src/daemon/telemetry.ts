@@ -116,9 +116,9 @@ export function gatewayTelemetry(metrics: Metrics): GatewayTelemetry {
 
 function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
   if (server === undefined) return NO_VITALS;
-  // Stable is left out, because it waits on purpose.
+  // Stable and StableMany are left out, because they wait on purpose.
   const unary = server.serverStats.methods.filter(
-    ({ service, type, method }) => service === 'seqsvr.v1.SeqService' && type === 'unary' && method !== 'Stable',
+    ({ service, type, method }) => service === 'seqsvr.v1.SeqService' && type === 'unary' && !method.startsWith('Stable'),
   );
   const replyCounts = Array.from(server.exchangeStats.replies.counts, (frameCount, bucket) =>
     unary.reduce((sum, { durationCounts }) => sum + (durationCounts[bucket] ?? 0), frameCount),

@@ -1,9 +1,9 @@
 import { unreachable } from '../base/assert.js';
 import type { Instant } from '../base/clock.js';
-import { optional } from '../base/errors.js';
+import { SeqError } from '../base/errors.js';
 import type { CallOptions, Counter, SeqClient } from '../client/client.js';
 import type { Target } from '../client/routing/table.js';
-import type { Cost, Operation, OperationOf, OperationType, Results } from '../model/operation.js';
+import type { Cost, ManyType, Operation, OperationOf, OperationType, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 
 /** How the gateways of a process reach counters, whatever their protocol. */
@@ -62,6 +62,24 @@ export function serve<Type extends OperationType>(
   return (result as Answer<Type> | undefined) ?? forward(client, operation, options);
 }
 
+/**
+ * Serves checked operations of one type, and returns an answer or an error for each. Those of `stable` wait together, for
+ * `waitMs`, until one has news. Rejects only if that wait is aborted or refused.
+ */
+export function serveMany<Type extends ManyType>(
+  backend: Backend,
+  operations: readonly OperationOf<Type, Target>[],
+  { waitMs, ...options }: CallOptions & { readonly waitMs: number },
+): Promise<(Answer<Type> | SeqError)[]> {
+  const { client } = backend;
+  const queries = (operations as readonly Operation<Target>[])
+    .filter((operation) => operation.type === 'stable')
+    .map(({ counter, after, token }) => ({ counter: counterOf(client, counter), after, token }));
+  if (queries.length > 0) return client.stabilityMany(queries, { ...options, waitMs }) as Promise<(Answer<Type> | SeqError)[]>;
+  const asItem = (error: unknown) => (error instanceof SeqError ? error : Promise.reject(error));
+  return Promise.all(operations.map((operation) => Promise.resolve(serve(backend, operation, options)).catch(asItem)));
+}
+
 /** Calls the counter's owner. Concurrent calls take effect in any order. Rejects like the methods of a Counter. */
 export function forward<Type extends OperationType>(
   client: SeqClient,
@@ -69,7 +87,7 @@ export function forward<Type extends OperationType>(
   options: CallOptions,
 ): Promise<Answer<Type>>;
 export async function forward(client: SeqClient, operation: Operation<Target>, options: CallOptions): Promise<Answer<OperationType>> {
-  const counter = typeof operation.counter === 'string' ? client.key(operation.counter) : client.uid(operation.counter);
+  const counter = counterOf(client, operation.counter);
   switch (operation.type) {
     case 'next':
       return counter.nextRange(operation.count, { ...options, floor: operation.floor });
@@ -79,11 +97,18 @@ export async function forward(client: SeqClient, operation: Operation<Target>, o
       return { seq: await counter.advance(operation.to, options) };
     case 'reserve':
       return counter.reserve({ ...options, id: operation.id, floor: operation.floor });
-    case 'settle':
-      return { outcome: await counter.settle(operation.id, { ...options, ...optional('seq', operation.seq) }) };
+    case 'settle': {
+      // A caller that has left must not keep the readers of its record waiting.
+      const { signal: _, ...others } = options;
+      return { outcome: await counter.settle(operation.id, { ...others, seq: operation.seq, cancel: operation.cancel }) };
+    }
     case 'stable':
-      return counter.stability({ ...options, after: operation.after, waitMs: operation.waitMs });
+      return counter.stability({ ...options, after: operation.after, waitMs: operation.waitMs, token: operation.token });
     default:
       return unreachable(operation);
   }
+}
+
+function counterOf(client: SeqClient, target: Target): Counter {
+  return typeof target === 'string' ? client.key(target) : client.uid(target);
 }

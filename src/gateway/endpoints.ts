@@ -1,9 +1,10 @@
 import { optional, SeqError } from '../base/errors.js';
-import type { CallOptions, Counter } from '../client/client.js';
-import { checked, type Cost, costOf, type OperationOf, OPERATIONS, type OperationType } from '../model/operation.js';
+import type { CallOptions } from '../client/client.js';
+import type { Target } from '../client/routing/table.js';
+import { checked, type Cost, costOf, MANY_TYPES, type ManyType, type OperationOf, OPERATIONS, type OperationType } from '../model/operation.js';
 import { routeRowsOf } from '../model/routing.js';
 import { versionToWire } from '../rpc/codec/model.js';
-import type { Backend } from './backend.js';
+import { type Answer, type Backend, serve, serveMany } from './backend.js';
 import * as fields from './fields.js';
 import { COUNT_SCHEMA, type Field, type Fields, type JsonSchema, NO_FIELDS, objectSchema, readFields, SEQ_SCHEMA, type ValuesOf } from './fields.js';
 import { errorBody } from './response.js';
@@ -12,6 +13,7 @@ const EXAMPLE_ID = '7f9c24e8-3b12-4fef-91e0-56a2d5a24c11';
 /** The examples for readers use other counters, because a plain number would delay their stable numbers. */
 const PLAIN_EXAMPLE = { uid: '42', key: 'inbox/ada' };
 const READER_EXAMPLE = { uid: '43', key: 'inbox/bob' };
+const MANY_EXAMPLE = [{ uid: '44' }, { key: 'inbox/eve' }];
 
 /** How HTTP offers each operation. An entry yields one endpoint for uids and one for keys. */
 const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> } = {
@@ -21,10 +23,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
     schemaNames: { uid: 'Sequence', key: 'KeySequence' },
     response: { seq: { ...SEQ_SCHEMA, description: 'The last allocated number; equal to `last`.' }, first: SEQ_SCHEMA, last: SEQ_SCHEMA },
     example: { ...PLAIN_EXAMPLE, body: { count: 5 }, answer: { seq: '5', first: '1', last: '5' } },
-    run: async ({ counter, count, floor }, options) => {
-      const { first, last } = await counter.nextRange(count, { ...options, floor });
-      return { seq: last, first, last };
-    },
+    bodyOf: ({ first, last }) => ({ seq: last, first, last }),
   },
   current: {
     doc: 'Returns the last allocated number without allocating one. It is an upper bound for a key, and for a uid that got no number since a takeover.',
@@ -32,10 +31,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
     schemaNames: { uid: 'CurrentSequence', key: 'CurrentKeySequence' },
     response: { seq: SEQ_SCHEMA, exact: { type: 'boolean', description: 'If false, `seq` is an upper bound. Always false for a key.' } },
     example: { ...PLAIN_EXAMPLE, body: {}, answer: { seq: '5', exact: true }, answerForKey: { seq: '5', exact: false } },
-    run: async ({ counter, floor }, options) => {
-      const { seq, exact } = await counter.current({ ...options, floor });
-      return { seq, exact };
-    },
+    bodyOf: ({ seq, exact }) => ({ seq, exact }),
   },
   advance: {
     doc: 'Advances the counter, so that its next number is above `to`. It never moves back, so a retry is harmless.',
@@ -44,7 +40,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
     schemaNames: { uid: 'AdvancedUid', key: 'AdvancedKey' },
     response: { seq: { ...SEQ_SCHEMA, description: 'The resulting value of the counter; at least `to`.' } },
     example: { ...PLAIN_EXAMPLE, body: { to: '5000' }, answer: { seq: '5000' } },
-    run: async ({ counter, to }, options) => ({ seq: await counter.advance(to, options) }),
+    bodyOf: ({ seq }) => ({ seq }),
   },
   reserve: {
     doc: 'Allocates a number for a record, and keeps the stable number below it until it is settled or expires. A retry with the same `id` returns the same number.',
@@ -60,10 +56,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       },
     },
     example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { id: EXAMPLE_ID, seq: '1', lastsMs: 9_900 } },
-    run: async ({ counter, id, floor }, options) => {
-      const { seq, lastsMs } = await counter.reserve({ ...options, id, floor });
-      return { id, seq, lastsMs: Math.floor(lastsMs) };
-    },
+    bodyOf: ({ seq, lastsMs }, { id }) => ({ id, seq, lastsMs: Math.floor(lastsMs) }),
   },
   settle: {
     doc: 'Ends a reservation, at any gateway. Call it once the record is certainly committed, or with `cancel` if it certainly never will be.',
@@ -80,7 +73,7 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       },
     },
     example: { ...READER_EXAMPLE, body: { id: EXAMPLE_ID }, answer: { outcome: 'inTime' } },
-    run: async ({ counter, id, seq, cancel }, options) => ({ outcome: await counter.settle(id, { ...options, seq, cancel }) }),
+    bodyOf: ({ outcome }) => ({ outcome }),
   },
   stable: {
     doc: 'Returns the number up to which no record can still appear. Ask first, then read up to it, then save it as the cursor. With `waitMs` this is a long poll.',
@@ -106,22 +99,25 @@ const OPERATION_SPECS: { readonly [Type in OperationType]: OperationSpec<Type> }
       body: { after: '0', waitMs: 1_000 },
       answer: { stable: '1', latest: '1', latestStableInMs: 0, token: '4294967298' },
     },
-    run: async ({ counter, after, waitMs, token }, options, call) => {
-      const waited = waitMs === 0 ? undefined : await call.longPoll((signal) => counter.stability({ ...options, after, waitMs, token, signal }));
-      const answer = waited ?? (await counter.stability({ ...options, after }));
-      return {
-        ...optional('stable', answer.stable),
-        latest: answer.latest,
-        latestStableInMs: Math.ceil(answer.latestStableInMs),
-        ...optional('token', answer.token),
-      };
-    },
+    bodyOf: ({ stable, latest, latestStableInMs, token }) => ({
+      ...optional('stable', stable),
+      latest,
+      latestStableInMs: Math.ceil(latestStableInMs),
+      ...optional('token', token),
+    }),
   },
+};
+
+const MANY_DOCS: Readonly<Record<ManyType, string>> = {
+  reserve: 'Does `reserve` for many counters, which may share an `id`. If one transaction needs them all and an item fails, cancel all of them.',
+  settle: 'Does `settle` for many counters. Each has its own outcome.',
+  stable: 'Does `stable` for many counters. A wait ends as soon as one of them has news or fails, and the response has them all.',
 };
 
 /** The API endpoints with their paths, fields and handlers. /openapi.json is generated from this table. */
 export const ENDPOINTS: readonly Endpoint[] = [
   ...(Object.keys(OPERATIONS) as OperationType[]).flatMap((type) => [operationEndpoint(type, 'uid'), operationEndpoint(type, 'key')]),
+  ...MANY_TYPES.map(manyEndpoint),
   endpoint({
     method: 'POST',
     path: '/v1/uids:nextMany',
@@ -192,7 +188,7 @@ export const ENDPOINTS: readonly Endpoint[] = [
 interface OperationSpec<Type extends OperationType> {
   readonly doc: string;
   /** A field for each argument of the operation. */
-  readonly fields: { readonly [Name in Exclude<keyof OperationOf<Type, Counter>, 'type' | 'counter'>]: Field<OperationOf<Type, Counter>[Name]> };
+  readonly fields: { readonly [Name in Exclude<keyof OperationOf<Type, Target>, 'type' | 'counter'>]: Field<OperationOf<Type, Target>[Name]> };
   /** Set if the operation does not take `strict`. */
   readonly isNeverStrict?: true;
   /** Set if the response does not repeat the uid or key. */
@@ -202,7 +198,7 @@ interface OperationSpec<Type extends OperationType> {
   readonly response: Readonly<Record<string, JsonSchema>>;
   readonly optionalInResponse?: readonly string[];
   readonly example: { readonly uid: string; readonly key: string; readonly body: object; readonly answer: object; readonly answerForKey?: object };
-  readonly run: (operation: OperationOf<Type, Counter>, options: CallOptions, call: GatewayCall) => Promise<object>;
+  readonly bodyOf: (answer: Answer<Type>, operation: OperationOf<Type, Target>) => object;
 }
 
 /** A uid is part of the path. A key may be any text, so it is part of the body. */
@@ -232,14 +228,68 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
       answer: { ...named(example[kind]), ...(isUid ? example.answer : (example.answerForKey ?? example.answer)) },
     },
     run: async ({ [kind]: name, strict, ...values }, call) => {
-      const { client } = call.backend();
-      const counter = isUid ? client.uid(name as bigint) : client.key(name as string);
       // The type of `spec.fields` guarantees that the values are the arguments of this operation.
-      const operation = checked({ type, counter, ...values } as OperationOf<Type, Counter>);
+      const operation = checked<Type, Target>({ type, counter: name, ...values } as OperationOf<Type, Target>);
       call.charge(costOf(operation));
-      return { ...named(name), ...(await spec.run(operation, optionsOf(strict as boolean | undefined, call), call)) };
+      const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
+      const answer = await polled(call, { options, waitMs: values['waitMs'] }, (others, waitMs) =>
+        serve<Type>(backend, { ...operation, waitMs }, others),
+      );
+      return { ...named(name), ...spec.bodyOf(answer, operation) };
     },
   });
+}
+
+/** Each item is the body of a request for one counter, with its `uid` or `key`. */
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- It ties the spec to the operations that are passed to it.
+function manyEndpoint<Type extends ManyType>(type: Type): Endpoint {
+  const spec: OperationSpec<Type> = OPERATION_SPECS[type];
+  const { waitMs: waitMsField, ...itemFields }: Fields = spec.fields;
+  const { waitMs: _, ...exampleBody }: { readonly waitMs?: number } = spec.example.body;
+  const name = OPERATIONS[type].methods.many;
+  const names = { uid: fields.UID_SCHEMA, key: fields.KEY_SCHEMA };
+  const answered = objectSchema({ ...names, ...spec.response }, ['uid', 'key', ...(spec.optionalInResponse ?? [])]);
+  const failed = objectSchema({ ...names, error: { $ref: '#/components/schemas/Error' } }, ['uid', 'key']);
+  return endpoint<Fields, Fields, Fields>({
+    method: 'POST',
+    path: `/v1/counters:${type}Many`,
+    name: `${type}Many`,
+    doc: `${MANY_DOCS[type]} Items fail individually, and the status is still 200.`,
+    rpc: `/seqsvr.v1.SeqService/${name}`,
+    isCall: true,
+    pathFields: NO_FIELDS,
+    queryFields: NO_FIELDS,
+    bodyFields: { items: fields.itemsField(itemFields), ...optional('waitMs', waitMsField), strict: fields.strictField },
+    responseSchema: `${name}Items`,
+    definition: objectSchema({ items: { type: 'array', items: { oneOf: [answered, failed] } } }),
+    example: {
+      path: {},
+      body: { items: MANY_EXAMPLE.map((counter) => ({ ...counter, ...exampleBody })) },
+      answer: { items: MANY_EXAMPLE.map((counter) => ({ ...counter, ...spec.example.answer })) },
+    },
+    run: async ({ items, waitMs, strict }, call) => {
+      const operations = (items as object[]).map((item) => checked<Type, Target>({ type, ...item } as OperationOf<Type, Target>));
+      call.charge(costOf({ type }, operations.length));
+      const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
+      const answers = await polled(call, { options, waitMs }, (others, ms) => serveMany<Type>(backend, operations, { ...others, waitMs: ms }));
+      const bodies = operations.map((operation, at) => {
+        const answer = answers[at] as Answer<Type> | SeqError;
+        const body = answer instanceof SeqError ? { error: errorBody(answer) } : spec.bodyOf(answer, operation);
+        return { [typeof operation.counter === 'string' ? 'key' : 'uid']: operation.counter, ...body };
+      });
+      return { items: bodies };
+    },
+  });
+}
+
+/** Calls `ask` as a long poll if the request has a `waitMs`. A gateway that is stopping answers with what is known. */
+async function polled<Value>(
+  call: GatewayCall,
+  { options, waitMs }: { readonly options: CallOptions; readonly waitMs: unknown },
+  ask: (options: CallOptions, waitMs: number) => Value | Promise<Value>,
+): Promise<Value> {
+  const isPoll = typeof waitMs === 'number' && waitMs > 0;
+  return (isPoll ? await call.longPoll(async (signal) => ask({ ...options, signal }, waitMs)) : undefined) ?? ask(options, 0);
 }
 
 function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions {

@@ -2,7 +2,7 @@ import { SeqError, show } from '../base/errors.js';
 import { SECTIONS_MAX } from '../model/geometry.js';
 import { parseCount, parseFloor, parseUid, SEQ_MAX, type Uid, UID_MAX } from '../model/ids.js';
 import { KEY_BYTES_MAX, parseKey } from '../model/keys.js';
-import { RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../model/operation.js';
+import { BATCH_ITEMS_MAX, RANGE_COUNT_MAX, RESERVATION_ID_BYTES_MAX, STABLE_WAIT_MAX_MS } from '../model/operation.js';
 import { GATEWAY_LIMITS, ROUTES_PER_PAGE_MAX, UIDS_PER_BODY_MAX } from './limits.js';
 
 /** JSON Schema in the dialect of OpenAPI 3.1. */
@@ -159,9 +159,31 @@ export const keysField: Field<readonly string[]> = {
   parse: (raw) => {
     if (!Array.isArray(raw)) throw invalid(`keys must be an array, got ${show(raw)}`);
     if (raw.length === 0 || raw.length > UIDS_PER_BODY_MAX) throw invalid(`keys must be 1 to ${UIDS_PER_BODY_MAX}, got ${raw.length}`);
-    return raw.map(parseKeyAt);
+    return parseEach(raw, 'keys', parseKey);
   },
 };
+
+/** A list of objects that each have these fields and either `uid` or `key`, which is parsed into `counter`. */
+export function itemsField(fields: Fields): Field<readonly object[]> {
+  const byUid = { uid: uidField, ...fields };
+  const byKey = { key: keyField, ...fields };
+  const parseItem = (raw: unknown): object => {
+    if (typeof raw !== 'object' || raw === null || 'uid' in raw === 'key' in raw)
+      throw invalid(`an item must have either uid or key, got ${show(raw)}`);
+    const { uid, key, ...values } = readFields<Fields>('uid' in raw ? byUid : byKey, { ...raw }, 'the item');
+    return { counter: uid ?? key, ...values };
+  };
+  return {
+    doc: `One item for each counter. The whole body has at most ${GATEWAY_LIMITS.bodyBytesMax} bytes.`,
+    schema: { type: 'array', minItems: 1, maxItems: BATCH_ITEMS_MAX, items: { oneOf: [schemaOf(byUid), schemaOf(byKey)] } },
+    isRequired: true,
+    parse: (raw) => {
+      if (!Array.isArray(raw)) throw invalid(`items must be an array, got ${show(raw)}`);
+      if (raw.length === 0 || raw.length > BATCH_ITEMS_MAX) throw invalid(`items must be 1 to ${BATCH_ITEMS_MAX}, got ${raw.length}`);
+      return parseEach(raw, 'items', parseItem);
+    },
+  };
+}
 
 export const fromSectionField = optionalField(0, {
   doc: 'The first section to return. Default 0.',
@@ -179,6 +201,12 @@ export const limitField = optionalField(ROUTES_PER_PAGE_MAX, {
 export function objectSchema(properties: Readonly<Record<string, JsonSchema>>, optional: readonly string[] = []): JsonSchema {
   const required = Object.keys(properties).filter((key) => !optional.includes(key));
   return { type: 'object', properties, required, additionalProperties: false };
+}
+
+/** Returns the schema of an object with these fields. */
+export function schemaOf(fields: Fields): JsonSchema {
+  const optional = Object.entries(fields).flatMap(([key, { isRequired }]) => (isRequired ? [] : [key]));
+  return objectSchema(Object.fromEntries(Object.entries(fields).map(([key, { doc, schema }]) => [key, { ...schema, description: doc }])), optional);
 }
 
 /** Parses the fields of a request. Rejects unknown keys, so that a misspelt key is not silently ignored. */
@@ -207,12 +235,15 @@ function parseBoolean(raw: unknown, what: string): boolean {
   return raw;
 }
 
-function parseKeyAt(raw: unknown, index: number): string {
-  try {
-    return parseKey(raw);
-  } catch (error) {
-    throw SeqError.is(error) ? error.with({ message: `keys[${index}]: ${error.message}` }) : error;
-  }
+/** An error names the index of its item. */
+function parseEach<Value>(items: readonly unknown[], what: string, parse: (raw: unknown) => Value): Value[] {
+  return items.map((raw, index) => {
+    try {
+      return parse(raw);
+    } catch (error) {
+      throw SeqError.is(error) ? error.with({ message: `${what}[${index}]: ${error.message}` }) : error;
+    }
+  });
 }
 
 function parseSeqFrom(min: bigint, raw: unknown, what: string): bigint {

@@ -1,7 +1,7 @@
 import { type ErrorCode, ERRORS } from '../base/errors.js';
 import { ACCESS } from '../rpc/auth/access.js';
 import { type Example, endpoint, type Endpoint, ENDPOINTS } from './endpoints.js';
-import { COUNT_SCHEMA, type Fields, type JsonSchema, KEY_SCHEMA, NO_FIELDS, objectSchema, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
+import { COUNT_SCHEMA, type Fields, type JsonSchema, KEY_SCHEMA, NO_FIELDS, objectSchema, schemaOf, SEQ_SCHEMA, UID_SCHEMA } from './fields.js';
 import { GATEWAY_LIMITS } from './limits.js';
 import { HTTP_STATUS, PreparedJson } from './response.js';
 
@@ -177,9 +177,7 @@ function timeoutParameters(): object[] {
 }
 
 function bodyOf(fields: Fields, example: Example | undefined): object {
-  const optional = Object.entries(fields).flatMap(([key, { isRequired }]) => (isRequired ? [] : [key]));
-  const properties = Object.fromEntries(Object.entries(fields).map(([key, { doc, schema }]) => [key, { ...schema, description: doc }]));
-  return { required: optional.length < Object.keys(fields).length, content: jsonOf(objectSchema(properties, optional), example?.body) };
+  return { required: Object.values(fields).some(({ isRequired }) => isRequired), content: jsonOf(schemaOf(fields), example?.body) };
 }
 
 function jsonOf(schema: JsonSchema, example?: object): object {

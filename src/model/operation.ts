@@ -30,6 +30,10 @@ export type Operation<Counter> = { readonly counter: Counter } & (
 export type OperationType = Operation<unknown>['type'];
 export type OperationOf<Type extends OperationType, Counter> = Operation<Counter> & { readonly type: Type };
 
+/** The operations whose methods for many counters take a list of the requests for one. */
+export const MANY_TYPES = ['reserve', 'settle', 'stable'] as const;
+export type ManyType = (typeof MANY_TYPES)[number];
+
 /** What a counter's owner answers to each operation. */
 export interface Results {
   next: Allocation;
@@ -43,7 +47,7 @@ export interface Results {
 export type Result = Results[OperationType];
 
 interface OperationRules<Type extends OperationType> {
-  /** The unary methods of SeqService that offer it. `many` takes a list of the requests of the other two. */
+  /** The unary methods of SeqService that offer it. MANY_TYPES have `many`. */
   readonly methods: { readonly uid: string; readonly key: string; readonly many?: string };
   /** The roles that may call it, over any protocol. */
   readonly roles: readonly ('client' | 'alloc' | 'admin')[];

@@ -1,6 +1,11 @@
 import type { EventEmitter } from 'node:events';
 import {
+  areValid,
   type BatchRequest,
+  decodeMany,
+  encodeMany,
+  handlersOfMany,
+  type ManyRequest,
   decodeBatch,
   decodeOperation,
   encodeItems,
@@ -18,7 +23,7 @@ import {
 import { ReplyBuilder } from '../alloc/api/frame.js';
 import { Watchers, WatchStream } from '../alloc/api/watch.js';
 import { refusalOf } from '../alloc/node.js';
-import type { CounterLocation, WaitContext } from '../alloc/types.js';
+import type { CounterLocation, LocatedOperation, WaitContext } from '../alloc/types.js';
 import { unreachable } from '../base/assert.js';
 import { type Clock, systemClock } from '../base/clock.js';
 import { type ErrorCode, optional, type Redirect, SeqError } from '../base/errors.js';
@@ -26,7 +31,7 @@ import { FairQueue } from '../base/scheduler.js';
 import { checkGeometry, DEFAULT_GEOMETRY, type Geometry, sectionCountOf, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { NO_SEQ, parseAllocId, parseSeq, parseUid, toEpoch, UID_MAX } from '../model/ids.js';
 import { encodeKey, KEY_SECRET_BYTES, KEY_SLOTS_MAX, keySectionCountOf, makeKeySlots } from '../model/keys.js';
-import { type OperationOf, OPERATIONS, type OperationType, type Results } from '../model/operation.js';
+import { type ManyType, type OperationOf, OPERATIONS, type OperationType, type Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
 import { NO_SETS, parseSetMap, type SetMap } from '../model/sets.js';
 import { checkWriteTimeout } from '../model/stable.js';
@@ -215,6 +220,7 @@ export class MemorySeqServer {
     }));
     const implementation = {
       ...handlersOfOperations((type) => this.#unary(methodOf(type), (request: UnaryRequest, context) => this.#serve(type, request, context))),
+      ...handlersOfMany((type) => this.#unary(methodOf(type), (request: ManyRequest, context) => this.#many(type, request, context))),
       nextMany: batch,
       nextManyKeys: batch,
       exchange: this.#handlers.duplex((stream: OpsServerStream) => this.#exchange(stream)),
@@ -228,11 +234,20 @@ export class MemorySeqServer {
 
   async #serve(type: OperationType, request: UnaryRequest, context: WaitContext): Promise<object> {
     const operation = decodeOperation(type, request, this.#node);
-    await this.#watchers.longPoll([operation], {
-      deadlineMs: context.deadlineMs,
-      isCancelled: () => context.isCancelled() || this.#closing !== undefined,
-    });
+    await this.#longPoll([operation], context);
     return encodeResult(this.#node.tryServe(operation), this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)));
+  }
+
+  async #many(type: ManyType, request: ManyRequest, context: WaitContext): Promise<Buffer> {
+    const operations = decodeMany(type, request, this.#node);
+    if (areValid(operations)) await this.#longPoll(operations, context);
+    const outcomes = operations.map((operation) => this.#outcomeOf<ManyType>(operation));
+    return Buffer.concat([encodeMany(type, outcomes, undefined), encodeBatch(this.#routingUpdateFor(callerVersionFromWire(request.routingVersion)))]);
+  }
+
+  #longPoll(operations: readonly LocatedOperation[], context: WaitContext): Promise<void> | undefined {
+    const isCancelled = (): boolean => context.isCancelled() || this.#closing !== undefined;
+    return this.#watchers.longPoll(operations, { deadlineMs: context.deadlineMs, isCancelled });
   }
 
   #nextMany(request: BatchRequest): Buffer {

@@ -168,7 +168,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
   AdvancedSequence: { ...COUNTER, seq: 'uint64' },
   Reservation: { ...COUNTER, id: 'text', seq: 'uint64', lastsMs: 'number' },
   Settlement: { ...COUNTER, id: 'text', outcome: 'text' },
-  StableSequence: { ...COUNTER, stable: 'uint64', latest: 'uint64', latestStableInMs: 'number' },
+  StableSequence: { ...COUNTER, stable: 'uint64', latest: 'uint64', latestStableInMs: 'number', token: 'uint64?' },
   CurrentSequence: { ...COUNTER, seq: 'uint64', exact: 'boolean', time: 'time?' },
   ClusterStatus: {
     clusterId: 'text',

@@ -97,8 +97,8 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-rule-of-another', {
     rule: 'a route has the rule of the method that does the same',
     file: 'gateway/endpoints.ts',
-    from: 'rpc: `/seqsvr.v1.SeqService/',
-    to: "rpc: '/seqsvr.v1.RouteService/GetRoute' ?? `",
+    from: 'rpc: `/seqsvr.v1.SeqService/${OPERATIONS',
+    to: "rpc: '/seqsvr.v1.RouteService/GetRoute' ?? `${OPERATIONS",
     test: ['gateway/access.test.ts', 'the whole matrix'],
   }),
   mutant('http-costs-nothing', {
@@ -110,9 +110,9 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   }),
   mutant('http-floor-dropped', {
     rule: 'no answer is at or below the floor of its call',
-    file: 'gateway/endpoints.ts',
-    from: 'counter.nextRange(count, { ...options, floor })',
-    to: 'counter.nextRange(count, options)',
+    file: 'gateway/backend.ts',
+    from: 'operation.count, { ...options, floor: operation.floor }',
+    to: 'operation.count, options',
     test: ['gateway/server.test.ts', 'above the floor that the caller has stored'],
   }),
   mutant('http-routes-page-skips', {
@@ -286,15 +286,15 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-stable-echoes-cursor', {
     rule: 'an unknown stable number is absent, never an echo',
     file: 'gateway/endpoints.ts',
-    from: 'answer.stable)',
-    to: 'answer.stable ?? after)',
+    from: "token }) => ({ ...optional('stable', stable),",
+    to: 'token }, { after }) => ({ stable: stable ?? after,',
     test: ['gateway/counters.test.ts', 'that the owner does not know'],
   }),
   mutant('http-settle-ignores-number', {
     rule: 'a verdict holds only for the number that was stored',
-    file: 'gateway/endpoints.ts',
-    from: '...options, seq, cancel',
-    to: '...options, cancel',
+    file: 'gateway/backend.ts',
+    from: 'seq: operation.seq,',
+    to: '',
     test: ['gateway/counters.test.ts', 'under another number'],
   }),
   mutant('http-key-normalized', {

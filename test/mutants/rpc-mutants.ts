@@ -166,7 +166,7 @@ export const RPC_MUTANTS: readonly Mutant[] = [
   mutant('long-polls-block-calls', {
     rule: 'long polls never take the room of other calls',
     file: 'rpc/server/call-limiter.ts',
-    from: 'method === LONG_POLL_PATH ?',
+    from: 'LONG_POLL_PATHS.includes(method) ?',
     to: 'false ?',
     test: ['rpc/server/call-limiter.test.ts', 'limits long polls separately'],
   }),

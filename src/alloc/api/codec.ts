@@ -1,6 +1,17 @@
 import { unreachable } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
-import { checked, type OperationOf, OPERATIONS, type OperationType, type Result, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
+import {
+  BATCH_ITEMS_MAX,
+  checked,
+  MANY_TYPES,
+  type ManyType,
+  type Operation,
+  type OperationOf,
+  OPERATIONS,
+  type OperationType,
+  type Result,
+  STABLE_WAIT_MAX_MS,
+} from '../../model/operation.js';
 import { isNewer, type Version } from '../../model/version.js';
 import { exchangeCall, OP_KIND, type OpsFrame } from '../../rpc/codec/exchange.js';
 import { callerVersionFromWire, deltaToWire, tableToWire } from '../../rpc/codec/model.js';
@@ -13,8 +24,8 @@ import type { CallContext } from '../../rpc/server/service.js';
 import { errorToDetail } from '../../rpc/status.js';
 import { refusalOf } from '../node.js';
 import type { RoutingState } from '../routing-state.js';
-import type { CounterLocation, LocatedOperation, Locator } from '../types.js';
-import type { BatchItem } from './pending-operations.js';
+import type { Locator } from '../types.js';
+import type { BatchItem, Outcome } from './pending-operations.js';
 
 /** Translates between the messages of SeqService and operations, for an AllocSvr and for the test server. */
 
@@ -34,6 +45,9 @@ export const SEQ_SERVICE = {
   reserve: withExactText(withRoutingTable(SERVICE.reserve, 4), wire.ReserveRequest),
   settle: withExactText(withRoutingTable(SERVICE.settle, 4), wire.SettleRequest),
   stable: withExactText(withRoutingTable(SERVICE.stable, 5), wire.StableRequest),
+  reserveMany: withExactText({ ...SERVICE.reserveMany, responseSerialize: asIs }, wire.ReserveManyRequest),
+  settleMany: withExactText({ ...SERVICE.settleMany, responseSerialize: asIs }, wire.SettleManyRequest),
+  stableMany: withExactText({ ...SERVICE.stableMany, responseSerialize: asIs }, wire.StableManyRequest),
   watch: withExactText(withRoutingTable(SERVICE.watch, 2), wire.WatchCountersRequest),
 };
 
@@ -48,8 +62,11 @@ interface Requests {
 
 export type UnaryRequest = Requests[OperationType];
 export type BatchRequest = wire.NextManyRequest | wire.NextManyKeysRequest;
+export type ManyRequest = wire.ReserveManyRequest | wire.SettleManyRequest | wire.StableManyRequest;
 
-const DECODERS: { readonly [Type in OperationType]: (request: Requests[Type], counter: CounterLocation) => OperationOf<Type, CounterLocation> } = {
+const NO_BYTES = new Uint8Array();
+
+const DECODERS: { readonly [Type in OperationType]: <Counter>(request: Requests[Type], counter: Counter) => OperationOf<Type, Counter> } = {
   next: ({ count, floor }, counter) => ({ type: 'next', counter, count: count === 0 ? 1 : count, floor }),
   current: ({ floor }, counter) => ({ type: 'current', counter, floor }),
   advance: ({ to }, counter) => ({ type: 'advance', counter, to }),
@@ -70,6 +87,10 @@ const SETTLE_OUTCOMES = {
   unknown: wire.SettleOutcome.SETTLE_OUTCOME_UNKNOWN,
 };
 
+/** Encodes every field as absent, whatever the response's type. */
+const EMPTY_ITEM = { ...wire.ReserveResponse.decode(NO_BYTES), ...wire.SettleResponse.decode(NO_BYTES), ...wire.StableResponse.decode(NO_BYTES) };
+const MANY_RESPONSES = { reserve: wire.ReserveManyResponse, settle: wire.SettleManyResponse, stable: wire.StableManyResponse };
+
 /** Returns the handlers of all operations, by the names that their methods have in SEQ_SERVICE. */
 export function handlersOfOperations<Handler>(handlerOf: (type: OperationType) => Handler): Record<string, Handler> {
   const handlers: Record<string, Handler> = {};
@@ -78,6 +99,11 @@ export function handlersOfOperations<Handler>(handlerOf: (type: OperationType) =
     for (const method of [uid, key]) handlers[method.charAt(0).toLowerCase() + method.slice(1)] = handlerOf(type);
   }
   return handlers;
+}
+
+/** Returns the handlers of ReserveMany, SettleMany and StableMany. */
+export function handlersOfMany<Handler>(handlerOf: (type: ManyType) => Handler): Record<string, Handler> {
+  return Object.fromEntries(MANY_TYPES.map((type) => [`${type}Many`, handlerOf(type)]));
 }
 
 /** Wraps a handler whose codec delivers a SeqError in place of an invalid request. */
@@ -89,21 +115,44 @@ export function rejectInvalid<Request extends object, Response>(answer: (request
 }
 
 /** Decodes the request of a unary method. Throws INVALID_ARGUMENT, and the errors of Locator.locate(). */
-export function decodeOperation<Type extends OperationType>(type: Type, request: Requests[Type], node: Locator): OperationOf<Type, CounterLocation> {
-  return checked<Type, CounterLocation>(DECODERS[type](request, locateName(nameOf(request), callerVersionFromWire(request.routingVersion), node)));
+export function decodeOperation<Type extends OperationType, Counter>(
+  type: Type,
+  request: Requests[Type],
+  node: Locator<Counter>,
+): OperationOf<Type, Counter> {
+  return checked<Type, Counter>(DECODERS[type](request, locateName(nameOf(request), callerVersionFromWire(request.routingVersion), node)));
+}
+
+/** Decodes the items of ReserveMany, SettleMany or StableMany. An invalid item yields its error. Throws INVALID_ARGUMENT. */
+export function decodeMany<Counter>(type: ManyType, request: ManyRequest, node: Locator<Counter>): (OperationOf<ManyType, Counter> | SeqError)[] {
+  const { items, routingVersion } = request;
+  if (items.length > BATCH_ITEMS_MAX) throw new SeqError('INVALID_ARGUMENT', `a batch has at most ${BATCH_ITEMS_MAX} items, got ${items.length}`);
+  const waitMs = 'waitMs' in request ? request.waitMs : 0;
+  return items.map((item) => {
+    try {
+      return decodeOperation(type, { ...item, routingVersion, waitMs }, node);
+    } catch (error) {
+      return refusalOf(error);
+    }
+  });
+}
+
+/** A batch waits only if this is true, because the caller must learn of an invalid item at once. */
+export function areValid<Item>(items: readonly (Item | SeqError)[]): items is Item[] {
+  return !items.some((item) => item instanceof SeqError);
 }
 
 /** Decodes one operation of a frame, whose counter may be `located` already. Returns the error if it is invalid. */
-export function operationAt(node: Locator, frame: OpsFrame, index: number, located?: CounterLocation): LocatedOperation | SeqError {
+export function operationAt<Counter>(node: Locator<Counter>, frame: OpsFrame, index: number, located?: Counter): Operation<Counter> | SeqError {
   try {
     const counter = located ?? node.locate(frame.keys?.at(index) ?? frame.uids.big(index), frame.routingVersion);
-    return checked(decodeColumns(frame, index, counter));
+    return checked<OperationType, Counter>(decodeColumns(frame, index, counter));
   } catch (error) {
     return refusalOf(error);
   }
 }
 
-function decodeColumns(frame: OpsFrame, index: number, counter: CounterLocation): LocatedOperation {
+function decodeColumns<Counter>(frame: OpsFrame, index: number, counter: Counter): Operation<Counter> {
   const { kinds, counts, floors, reservationIds, settleSeqs, cancels } = frame;
   const kind = kinds?.low(index) ?? OP_KIND.plain;
   const count = counts?.low(index) ?? 1;
@@ -124,7 +173,7 @@ export function nameOf(request: UnaryRequest): bigint | string | undefined {
 }
 
 /** Finds the counter that a request names. Throws like decodeOperation(). */
-export function locateName(name: bigint | string | undefined, known: Version, node: Locator): CounterLocation {
+export function locateName<Counter>(name: bigint | string | undefined, known: Version, node: Locator<Counter>): Counter {
   if (name === undefined) throw new SeqError('INVALID_ARGUMENT', 'a request must have a uid or a key, got neither');
   return node.locate(typeof name === 'string' ? Buffer.from(name) : name, known);
 }
@@ -164,7 +213,7 @@ export function namesOf(request: BatchRequest): readonly (bigint | string)[] {
  * Checks the shape of a batch, and returns a function that decodes its items [from, to). An invalid item yields its
  * error, so that it does not fail the others. Throws INVALID_ARGUMENT.
  */
-export function decodeBatch(request: BatchRequest, node: Locator) {
+export function decodeBatch<Counter>(request: BatchRequest, node: Locator<Counter>) {
   const { floors } = request;
   const names = namesOf(request);
   const { length } = names;
@@ -173,10 +222,10 @@ export function decodeBatch(request: BatchRequest, node: Locator) {
   if (floors.length !== 0 && floors.length !== length)
     throw new SeqError('INVALID_ARGUMENT', `a batch has a floor for each ${noun} or none at all: ${length} ${noun}s, got ${floors.length} floors`);
   const known = callerVersionFromWire(request.routingVersion);
-  return (from: number, to: number): (OperationOf<'next', CounterLocation> | SeqError)[] =>
+  return (from: number, to: number): (OperationOf<'next', Counter> | SeqError)[] =>
     names.slice(from, to).map((name, at) => {
       try {
-        return checked<'next', CounterLocation>({ type: 'next', counter: locateName(name, known, node), count: 1, floor: floors[from + at] ?? 0n });
+        return checked<'next', Counter>({ type: 'next', counter: locateName(name, known, node), count: 1, floor: floors[from + at] ?? 0n });
       } catch (error) {
         return refusalOf(error);
       }
@@ -190,6 +239,15 @@ export function encodeItems(items: readonly BatchItem[], version: Version | unde
       ? { seq: 0n, epoch: 0n, error: errorToDetail(item, version) }
       : { seq: item.first, epoch: BigInt(item.epoch), error: undefined };
   return encodeBatch({ items: items.map(toWire) });
+}
+
+/** Does encodeItems() for the response of ReserveMany, SettleMany or StableMany. encodeBatch() adds its routing fields. */
+export function encodeMany(type: ManyType, outcomes: readonly Outcome[], version: Version | undefined): Uint8Array {
+  const items = outcomes.map((outcome) => ({
+    ...EMPTY_ITEM,
+    ...(outcome instanceof SeqError ? { error: errorToDetail(outcome, version) } : encodeResult(outcome, NO_ROUTING_UPDATE)),
+  }));
+  return MANY_RESPONSES[type].encode({ items, ...NO_ROUTING_UPDATE }).finish();
 }
 
 function unlessZero(value: bigint | undefined): bigint | undefined {

@@ -1,9 +1,8 @@
-import { assert } from '../../base/assert.js';
 import type { Clock, Instant } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { FairQueue } from '../../base/scheduler.js';
 import type { SectionId } from '../../model/ids.js';
-import type { Allocation, OperationOf, Result } from '../../model/operation.js';
+import type { Allocation, OperationOf, OperationType, Result, Results } from '../../model/operation.js';
 import { type AllocNode, cancelled, refusalOf } from '../node.js';
 import type { Confirmed, CounterLocation, LocatedOperation, WaitContext } from '../types.js';
 
@@ -13,7 +12,7 @@ export const PENDING_OPS_MAX = 100_000;
 export const ROOM_PER_FRAME_MIN = 10;
 /** Slow-path operations of one frame per turn, about a millisecond of work. Other callers are served in between. */
 export const SLOW_OPS_PER_TURN = 64;
-/** Uids of one NextMany call per turn, at most a millisecond of work. */
+/** Items of one batch per turn, at most a millisecond of work. */
 export const BATCH_UIDS_PER_TURN = 500;
 /** Retry hint when too many operations are waiting: a few commits. */
 const FULL_RETRY_AFTER_MS = 50;
@@ -22,7 +21,7 @@ export type Outcome = Result | SeqError;
 
 /** An operation that must wait for a raise or for a moving section. */
 export interface WaitingOp {
-  /** The position in its frame or NextMany call. */
+  /** The position in its frame or batch. */
   readonly index: number;
   readonly request: LocatedOperation;
 }
@@ -43,7 +42,7 @@ interface SlowPathOptions {
 }
 
 /**
- * The first pass over the operations of a frame or a NextMany call. Each operation is answered, rejected, or added to
+ * The first pass over the operations of a frame or a batch. Each operation is answered, rejected, or added to
  * `waiting`, which the caller then passes to PendingOperations.
  */
 export class SlowPath {
@@ -168,60 +167,58 @@ export class PendingOperations {
 
 export type BatchItem = Allocation | SeqError;
 
-interface NextManyOptions {
+interface BatchOptions<Type extends OperationType> {
   readonly node: AllocNode;
   readonly clock: Clock;
-  readonly requests: readonly (OperationOf<'next', CounterLocation> | SeqError)[];
+  readonly requests: readonly (OperationOf<Type, CounterLocation> | SeqError)[];
   readonly context: WaitContext;
   /** Set only for a STRICT call. */
   readonly confirmed?: Confirmed | undefined;
 }
 
-/** Returns an allocation or an error for each request, in order. Returns a promise only if some must wait. */
-export function nextMany({ node, clock, requests, context, confirmed }: NextManyOptions): BatchItem[] | Promise<BatchItem[]> {
+type OutcomeOf<Type extends OperationType> = Results[Type] | SeqError;
+
+/** Returns a result or an error for each request, in order. Returns a promise only if some must wait. */
+export function serveBatch<Type extends OperationType>(options: BatchOptions<Type>): OutcomeOf<Type>[] | Promise<OutcomeOf<Type>[]> {
+  const { node, clock, requests, context, confirmed } = options;
   const now = clock.now();
   const refusal = node.guard.refusalAt(now);
   if (refusal !== undefined) return requests.map((request) => (request instanceof SeqError ? request : refusal));
   const slowPath = new SlowPath({ node, now, confirmed, waitingMax: requests.length });
   const outcomes = requests.map((request, index) => slowPath.serve(index, request));
+  let aborted: SeqError | undefined;
+  // An outcome is missing only if the caller cancelled before that operation was served.
+  const finish = () => outcomes.map((outcome) => outcome ?? (aborted ??= cancelled())) as OutcomeOf<Type>[];
   const { waiting } = slowPath;
-  if (waiting.length === 0) return toItems(outcomes);
+  if (waiting.length === 0) return finish();
   const flush = (settled: readonly SettledOp[]): void => {
     for (const { index, outcome } of settled) outcomes[index] = outcome;
   };
-  return new PendingOperations({ node, waiting, context, confirmed, flush }).run().then(() => toItems(outcomes));
+  return new PendingOperations({ node, waiting, context, confirmed, flush }).run().then(finish);
 }
 
-/** An outcome is missing only if the caller cancelled before that operation was served. */
-function toItems(outcomes: readonly (Outcome | undefined)[]): BatchItem[] {
-  let aborted: SeqError | undefined;
-  return outcomes.map((outcome) => {
-    if (outcome === undefined) return (aborted ??= cancelled());
-    if (outcome instanceof SeqError) return outcome;
-    assert(outcome.type === 'allocation', 'every operation of NextMany takes a number');
-    return outcome;
-  });
-}
-
-interface LargeBatchOptions<Part> extends Omit<NextManyOptions, 'requests'> {
-  readonly workQueue: FairQueue;
-  readonly uidCount: number;
+/** The items of a unary call for many counters. */
+export interface BatchItems<Type extends OperationType, Part> {
+  readonly itemCount: number;
   /** Parses the requests with an index in [from, to). */
-  readonly requestsOf: (from: number, to: number) => readonly (OperationOf<'next', CounterLocation> | SeqError)[];
-  readonly partOf: (items: readonly BatchItem[]) => Part;
+  readonly requestsOf: (from: number, to: number) => BatchOptions<Type>['requests'];
+  readonly partOf: (outcomes: readonly OutcomeOf<Type>[]) => Part;
 }
 
 /**
- * Serves a large NextMany call in slices, each with its own turn and clock reading. To save memory, a slice is parsed
- * only in its turn and only the result of `partOf` is kept. Throws ABORTED if the caller cancels.
+ * Serves a large batch in slices, each with its own turn and clock reading. To save memory, a slice is parsed only in
+ * its turn and only the result of `partOf` is kept. Throws ABORTED if the caller cancels.
  */
-export async function nextManyInTurns<Part>({ workQueue, uidCount, requestsOf, partOf, ...options }: LargeBatchOptions<Part>): Promise<Part[]> {
+export async function serveBatchInTurns<Type extends OperationType, Part>(
+  { itemCount, requestsOf, partOf }: BatchItems<Type, Part>,
+  { workQueue, ...options }: Omit<BatchOptions<Type>, 'requests'> & { readonly workQueue: FairQueue },
+): Promise<Part[]> {
   const parts: Part[] = [];
-  for (let from = 0; from < uidCount; from += BATCH_UIDS_PER_TURN) {
+  for (let from = 0; from < itemCount; from += BATCH_UIDS_PER_TURN) {
     if (from > 0) await workQueue.yield();
-    if (options.context.isCancelled()) throw new SeqError('ABORTED', `the caller cancelled after ${from} of ${uidCount} uids`, { definite: false });
-    const requests = requestsOf(from, Math.min(uidCount, from + BATCH_UIDS_PER_TURN));
-    parts.push(partOf(await nextMany({ ...options, requests })));
+    if (options.context.isCancelled()) throw new SeqError('ABORTED', `the caller cancelled after ${from} of ${itemCount} items`, { definite: false });
+    const requests = requestsOf(from, Math.min(itemCount, from + BATCH_UIDS_PER_TURN));
+    parts.push(partOf(await serveBatch<Type>({ ...options, requests })));
   }
   return parts;
 }

@@ -5,7 +5,7 @@ import { FairQueue } from '../../base/scheduler.js';
 import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
 import type { ActiveAlarms } from '../../model/alarms.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Cost, costOf, type OperationType, RANGE_COUNT_MAX } from '../../model/operation.js';
+import { type Cost, costOf, type ManyType, type OperationType, RANGE_COUNT_MAX } from '../../model/operation.js';
 import { isSame, NO_VERSION, type Version } from '../../model/version.js';
 import { quotaKeyOf } from '../../rpc/auth/authenticator.js';
 import type { OpsFrame, OpsServerStream } from '../../rpc/codec/exchange.js';
@@ -27,7 +27,12 @@ import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
 import type { Confirmed, LocatedOperation, WaitContext } from '../types.js';
 import {
+  areValid,
   type BatchRequest,
+  decodeMany,
+  encodeMany,
+  handlersOfMany,
+  type ManyRequest,
   decodeBatch,
   decodeOperation,
   encodeItems,
@@ -47,7 +52,7 @@ import { type ExchangeStats, ExchangeStream } from './exchange-stream.js';
 import { FrameServer } from './frame.js';
 import type { Quota, Quotas } from './limits.js';
 import { LocalOwner } from './local.js';
-import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from './pending-operations.js';
+import { BATCH_UIDS_PER_TURN, type BatchItems, serveBatch, serveBatchInTurns } from './pending-operations.js';
 import { Watchers, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */
@@ -200,8 +205,15 @@ export class AllocService {
       if ('keys' in request) this.#stats.keyOpCount += request.keys.length;
       return this.#afterTable(request, context, () => this.#nextMany(request, context));
     });
+    const many = (type: ManyType) =>
+      rejectInvalid((request: ManyRequest, context) => {
+        if (this.#quotas !== undefined) this.charge(context.quotaKey, costOf({ type }, request.items.length));
+        for (const item of request.items) if (item.counter?.$case === 'key') this.#stats.keyOpCount += 1;
+        return this.#afterTable(request, context, () => this.#many(type, request, context));
+      });
     return {
       ...handlersOfOperations((type) => handlers.unary(single(type))),
+      ...handlersOfMany((type) => handlers.unary(many(type))),
       nextMany: handlers.unary(batch),
       nextManyKeys: handlers.unary(batch),
       exchange: handlers.duplex<OpsFrame | SeqError, Buffer>((stream) => this.#exchange(stream, handlers)),
@@ -256,21 +268,38 @@ export class AllocService {
   }
 
   #nextMany(request: BatchRequest, context: WaitContext): Buffer | Promise<Buffer> {
-    const requestsOf = decodeBatch(request, this.#node);
-    const { length } = namesOf(request);
-    const partOf = (items: readonly BatchItem[]): Uint8Array => encodeItems(items, this.#node.table?.version);
-    const decodeAll = () => requestsOf(0, length);
+    const items = { itemCount: namesOf(request).length, requestsOf: decodeBatch(request, this.#node) };
+    return this.#serveBatch<'next'>(request, context, { ...items, partOf: (outcomes) => encodeItems(outcomes, this.#node.table?.version) });
+  }
+
+  #many(type: ManyType, request: ManyRequest, context: WaitContext): Buffer | Promise<Buffer> {
+    const operations = decodeMany(type, request, this.#node);
+    const serve = () =>
+      this.#serveBatch<ManyType>(request, context, {
+        itemCount: operations.length,
+        requestsOf: (from, to) => operations.slice(from, to),
+        partOf: (outcomes) => encodeMany(type, outcomes, this.#node.table?.version),
+      });
+    return (areValid(operations) ? this.#watchers.longPoll(operations, context)?.then(serve) : undefined) ?? serve();
+  }
+
+  #serveBatch<Type extends OperationType>(
+    request: BatchRequest | ManyRequest,
+    context: WaitContext,
+    items: BatchItems<Type, Uint8Array>,
+  ): Buffer | Promise<Buffer> {
+    const decodeAll = () => items.requestsOf(0, items.itemCount);
     const parts = this.#confirmIfStrict<Uint8Array[]>(request, decodeAll, context, (confirmed) => {
       const options = { node: this.#node, clock: this.#clock, context, confirmed };
-      if (length > BATCH_UIDS_PER_TURN) return nextManyInTurns({ ...options, workQueue: this.#workQueue, uidCount: length, requestsOf, partOf });
-      return andThen(nextMany({ ...options, requests: decodeAll() }), (items) => [partOf(items)]);
+      if (items.itemCount > BATCH_UIDS_PER_TURN) return serveBatchInTurns(items, { ...options, workQueue: this.#workQueue });
+      return andThen(serveBatch<Type>({ ...options, requests: decodeAll() }), (outcomes) => [items.partOf(outcomes)]);
     });
     return andThen(parts, (encoded) => Buffer.concat([...encoded, encodeBatch(this.#routingUpdateFor(request.routingVersion))]));
   }
 
   /** Answers a unary call. If its caller knows of a newer table, that is about to arrive, so the call waits briefly. */
   #afterTable<Response>(
-    { heardVersion }: UnaryRequest | BatchRequest,
+    { heardVersion }: UnaryRequest | BatchRequest | ManyRequest,
     context: WaitContext,
     answer: () => Response | Promise<Response>,
   ): Response | Promise<Response> {
@@ -324,7 +353,7 @@ export class AllocService {
 
   /** Calls `answer` immediately, or for a STRICT call after the ownership of its sections is confirmed. */
   #confirmIfStrict<Answer>(
-    request: UnaryRequest | BatchRequest,
+    request: UnaryRequest | BatchRequest | ManyRequest,
     operations: () => readonly (LocatedOperation | SeqError)[],
     context: WaitContext,
     answer: (confirmed: Confirmed | undefined) => Answer | Promise<Answer>,

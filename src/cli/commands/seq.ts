@@ -154,6 +154,7 @@ function addStable(group: Argv<ConnectionFlags>, { output }: Streams, choose: Ch
         .positional('uid', UID)
         .option('after', { type: 'string', default: '0', describe: 'Stable number that the reader got earlier', requiresArg: true })
         .option('wait', { type: 'string', default: '0s', describe: 'Time to wait for a number above --after, at most 1m', requiresArg: true })
+        .option('after-token', { type: 'string', describe: 'The token of earlier JSON output; its change also ends the wait', requiresArg: true })
         .example('$0 seq stable 42', 'Print the stable number of uid 42')
         .example('$0 seq stable --key inbox/ada --after 100 --wait 30s', 'Wait until it is above 100'),
     (args) =>
@@ -161,7 +162,8 @@ function addStable(group: Argv<ConnectionFlags>, { output }: Streams, choose: Ch
         const waitMs = parseDurationMs(args.wait);
         if (waitMs > STABLE_WAIT_MAX_MS)
           throw new SeqError('INVALID_ARGUMENT', `--wait must be at most ${formatDuration(STABLE_WAIT_MAX_MS)}, got ${args.wait}`);
-        return seqStable({ ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs }, output);
+        const token = args.afterToken === undefined ? undefined : parseSeqText('--after-token', args.afterToken);
+        return seqStable({ ...parseCounterArgs(args), after: parseSeqText('--after', args.after), waitMs, token }, output);
       }),
   );
 }
@@ -275,8 +277,11 @@ async function seqSettle(
 }
 
 /** `seqctl seq stable UID` */
-async function seqStable(args: CounterArgs & { readonly after: bigint; readonly waitMs: number }, output: Output): Promise<number> {
-  const { counter, after, waitMs, isTimeoutGiven } = args;
+async function seqStable(
+  args: CounterArgs & { readonly after: bigint; readonly waitMs: number; readonly token: bigint | undefined },
+  output: Output,
+): Promise<number> {
+  const { counter, after, waitMs, token, isTimeoutGiven } = args;
   if (isTimeoutGiven && waitMs >= args.timeoutMs)
     throw new SeqError(
       'INVALID_ARGUMENT',
@@ -284,9 +289,13 @@ async function seqStable(args: CounterArgs & { readonly after: bigint; readonly 
     );
   const endMs = isTimeoutGiven ? systemClock.nowMs() + args.timeoutMs : Number.POSITIVE_INFINITY;
   await using client = await connect(args);
-  const answer = await counterOf(client, counter).stability({ after, waitMs, timeoutMs: args.timeoutMs - (isTimeoutGiven ? waitMs : 0) });
+  const answer = await counterOf(client, counter).stability({ after, waitMs, token, timeoutMs: args.timeoutMs - (isTimeoutGiven ? waitMs : 0) });
   const { stable, latest, latestStableInMs } = await untilKnown(answer, { after, endMs, clock: systemClock, output });
-  print(output, args.output, { kind: 'StableSequence', body: { ...counter, stable, latest, latestStableInMs }, table: `${stable}\n` });
+  print(output, args.output, {
+    kind: 'StableSequence',
+    body: { ...counter, stable, latest, latestStableInMs, token: answer.token },
+    table: `${stable}\n`,
+  });
   if (latest > stable && isHumanReadable(args.output))
     output.talk(`the latest number is ${latest}; it is stable in ${formatDuration(latestStableInMs)} at most`);
   return EXIT.ok;

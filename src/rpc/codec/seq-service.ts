@@ -48,8 +48,17 @@ export function withExactText<Call, Request>(call: Call, type: { decode(reader: 
 class ExactReader extends BinaryReader {
   #valueCount = 0;
 
+  constructor(bytes: Buffer) {
+    super(bytes);
+    // Tags and lengths are read with it, so this also counts empty messages. The base class has it as a property.
+    const { uint32 } = this;
+    this.uint32 = () => {
+      this.#count();
+      return uint32.call(this);
+    };
+  }
+
   override string(): string {
-    this.#count();
     const bytes = this.bytes();
     if (!isUtf8(bytes)) throw new SeqError('INVALID_ARGUMENT', 'a key or a reservation id must be well-formed UTF-8');
     return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();

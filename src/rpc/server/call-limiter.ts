@@ -19,8 +19,8 @@ import type { PeerAddress } from './listener.js';
 import { encodingOf, http2StreamOf, readMessagesWith } from './grpc-internals.js';
 import { type CallStats, MethodStats } from './method-stats.js';
 
-/** The unary method whose calls may wait for a minute. They have limits of their own, so that they never block other calls. */
-export const LONG_POLL_PATH = '/seqsvr.v1.SeqService/Stable';
+/** The unary methods whose calls may wait for a minute. They have limits of their own, so that they never block other calls. */
+export const LONG_POLL_PATHS: readonly (string | undefined)[] = ['/seqsvr.v1.SeqService/Stable', '/seqsvr.v1.SeqService/StableMany'];
 
 /** Maximum open calls and streams per server. This and the next two limits apply separately to long polls. */
 const CALLS_OPEN_MAX = 10_000;
@@ -194,7 +194,7 @@ export class CallLimiter {
   }
 
   #poolOf({ method }: LimitedCall): OpenCalls {
-    return method === LONG_POLL_PATH ? this.#longPolls : this.#calls;
+    return LONG_POLL_PATHS.includes(method) ? this.#longPolls : this.#calls;
   }
 
   #statsOf(method: Parameters<ServerInterceptor>[0]): MethodStats {

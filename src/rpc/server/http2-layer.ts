@@ -3,7 +3,7 @@ import type { Server } from '@grpc/grpc-js';
 import { type Clock, nextTurn, TIMER_MAX_MS } from '../../base/clock.js';
 import { FairQueue } from '../../base/scheduler.js';
 import { FAULTS_MAX } from './abuse-tracker.js';
-import { type CallLimiter, CALLS_PER_ADDRESS_MAX, LONG_POLL_PATH } from './call-limiter.js';
+import { type CallLimiter, CALLS_PER_ADDRESS_MAX, LONG_POLL_PATHS } from './call-limiter.js';
 import { type Listener, type PeerAddress, peerOf } from './listener.js';
 import { http2ServersOf, noteStream } from './grpc-internals.js';
 import type { Service } from './service.js';
@@ -144,7 +144,7 @@ export function limitConcurrentCalls(session: ServerHttp2Session, { clock, from,
     account(base);
   });
   session.on('stream', (stream, headers) => {
-    if (headers[':path'] !== LONG_POLL_PATH || isReset(stream)) return;
+    if (!LONG_POLL_PATHS.includes(headers[':path']) || isReset(stream)) return;
     longCount += 1;
     peakCount = Math.max(peakCount, longCount);
     stream.once('close', () => (longCount -= 1));

@@ -12,7 +12,21 @@ import { randomMessage, requestTypeOf, typeOf } from '../messages.js';
 import { settled } from '../settled.js';
 import { mustHold, type Outcome, type Target } from '../target.js';
 
-const METHODS = ['exchange', 'exchange', 'watch', 'reserve', 'settle', 'stable', 'nextKey', 'nextManyKeys', 'currentKey', 'advanceKey'];
+const METHODS = [
+  'exchange',
+  'exchange',
+  'watch',
+  'reserve',
+  'settle',
+  'stable',
+  'nextKey',
+  'nextManyKeys',
+  'currentKey',
+  'advanceKey',
+  'reserveMany',
+  'settleMany',
+  'stableMany',
+];
 const KEYS = ['a', 'a', '5', '\u00e9\u{1f600}', '\ufeffa', 'k'.repeat(512), 'k'.repeat(513), ''];
 const UIDS = ['5', '5', '1500', '2500', '4000'];
 const IDS = ['x', 'y', 'z', 'i'.repeat(128), 'i'.repeat(129), ''];
@@ -25,6 +39,7 @@ const WORDS = {
   floor: NUMBERS,
   floors: NUMBERS,
   after: NUMBERS,
+  seq: NUMBERS,
   to: NUMBERS.slice(3),
   count: [1, 0, 150],
   waitMs: [0, 50, 4294967295],
@@ -69,9 +84,10 @@ function randomRequest(random: SeededRandom): Frame {
   const ids = columnOf(kinds.map((each) => (each === OP_KIND.reserve || each === OP_KIND.settle ? pick(IDS) : '')));
   const counters = random.chance(0.5) ? { keys: keys.bytes, keyEnds: keys.ends } : { uids: kinds.map(() => pick(UIDS)) };
   const counts = kinds.map((each) => (each <= OP_KIND.reserve ? 1 : 0));
+  const settles = random.chance(0.5) ? {} : { settleSeqs: kinds.map(() => pick(NUMBERS)), cancels: kinds.map(() => random.below(2)) };
   return {
     kind,
-    payload: encodeReference(typeOf('OpsFrame'), { ...counters, kinds, counts, reservationIds: ids.bytes, reservationIdEnds: ids.ends }),
+    payload: encodeReference(typeOf('OpsFrame'), { ...counters, ...settles, kinds, counts, reservationIds: ids.bytes, reservationIdEnds: ids.ends }),
   };
 }
 
@@ -82,6 +98,9 @@ function columnOf(texts: readonly string[]): { readonly bytes: string; readonly 
 
 /** A uid or a key. */
 type Name = bigint | string | undefined;
+
+type UnaryRequest = Partial<wire.ReserveRequest & wire.NextKeyRequest>;
+type UnaryAnswer = wire.NextResponse & wire.CurrentResponse & wire.StableResponse;
 
 /** Numbers that were handed out. Plain numbers have no id. */
 interface Grant {
@@ -123,13 +142,22 @@ class Caller {
   async #unary(method: string, bytes: Buffer): Promise<void> {
     const call = new Call(this.#services, { service: 'SeqService', method }, { bytes, deadline: new Date(this.#stage.clock.wallMs() + CALL_MS) });
     this.#calls.push(call);
-    const { counter, id = '', key } = (call.request ?? {}) as Partial<wire.ReserveRequest & wire.NextKeyRequest>;
-    if (method === 'settle') this.#settledIds.add(id);
+    const isMany = method.endsWith('Many');
+    const requests = isMany ? ((call.request as Partial<wire.ReserveManyRequest> | undefined)?.items ?? []) : [(call.request ?? {}) as UnaryRequest];
+    if (method.startsWith('settle')) for (const { id = '' } of requests) this.#settledIds.add(id);
     await settled();
     if (call.answered === 'pending' || 'refused' in call.answered) return;
+    const { answer } = call.answered;
+    const answers = (isMany ? (answer as { items: unknown[] }).items : [answer]) as UnaryAnswer[];
+    mustHold(answers.length === requests.length, 'every item is answered');
+    for (const [at, each] of answers.entries())
+      if (each.error === undefined) this.#checkUnary(method.replace(/Many$/, ''), { ...requests[at], bytes }, each);
+  }
+
+  #checkUnary(method: string, { counter, id = '', key, bytes }: UnaryRequest & { readonly bytes: Buffer }, answer: UnaryAnswer): void {
     const name = counter?.value ?? key;
     if (typeof name === 'string') mustHold(bytes.includes(name), 'a key is counted as it was sent, never repaired');
-    const { seq, first, last, exact, stable, latest } = call.answered.answer as wire.NextResponse & wire.CurrentResponse & wire.StableResponse;
+    const { seq, first, last, exact, stable, latest } = answer;
     if (method === 'nextKey') this.#granted({ name, first, last });
     if (method === 'reserve') this.#granted({ name, first: seq, last: seq, id });
     if (method === 'stable') this.#checkStable(name, { stable, latest });

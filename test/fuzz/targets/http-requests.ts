@@ -112,6 +112,10 @@ const backend: Backend = {
       checkText(key, 512);
       return counter as Counter;
     },
+    stabilityMany: (queries, options) => {
+      mustHold(queries.length >= 1 && queries.length <= 1_000, 'counters are as many as one request takes');
+      return Promise.all(queries.map(({ after = 0n }) => counter.stability({ after, waitMs: options?.waitMs })));
+    },
     nextManyKeys: (keys, options) => {
       for (const key of keys) checkText(key, 512);
       return backend.client.nextMany(

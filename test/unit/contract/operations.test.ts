@@ -6,7 +6,7 @@ import { SeqError } from '../../../src/base/errors.js';
 import { type Operation, OPERATIONS, type OperationType } from '../../../src/model/operation.js';
 import { PREFIX_BYTES, writeMessage } from '../../../src/rpc/message-reader.js';
 import { frameOf } from '../alloc/api/exchange-fixture.js';
-import { type Name, type Protocol, PROTOCOLS } from './protocols.js';
+import { type Answer, type Name, type Protocol, PROTOCOLS } from './protocols.js';
 import { LAST_UID, type Server, SERVERS } from './servers.js';
 
 type WithoutCounter<Each> = Each extends unknown ? Omit<Each, 'counter'> : never;
@@ -135,6 +135,50 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
             await Promise.all([play(counter, [[stable(0n, 9_000), { stable: '1' }]]), play(counter, [[settle('a'), { outcome: 'inTime' }]])]);
           });
         }
+
+        it('ends a long poll with a token when a write is settled above an open one', async () => {
+          const counter = newName('key');
+          await play(counter, [
+            [reserve('a'), { seq: '1' }],
+            [reserve('b'), { seq: '2' }],
+          ]);
+          const token = BigInt(String((await protocol.perform({ ...stable(), counter }))['token']));
+          const poll = protocol.perform({ ...stable(0n, 9_000), counter, token });
+          await play(counter, [[settle('b'), { outcome: 'inTime' }]]);
+          const answer = await poll;
+          expect([String(answer['stable']), String(answer['latest'])]).to.deep.equal(['0', '2']);
+          expect(String(answer['token'])).not.to.equal(String(token));
+        });
+
+        it('reserves, settles, cancels and polls 600 counters in one request each, if it has such requests', async () => {
+          const many = protocol.performMany?.bind(protocol);
+          if (many === undefined) return;
+          const counters = Array.from({ length: 600 }, (_, at) => newName(at % 10 === 0 ? 'uid' : 'key'));
+          const all = <Fields>(fields: Fields) => counters.map((counter) => ({ ...fields, counter }));
+          const valuesOf = (answers: Answer[], name: string) => [answers.length, ...new Set(answers.map((answer) => String(answer[name])))];
+          expect(valuesOf(await many(all(reserve('a'))), 'seq')).to.deep.equal([600, '1']);
+          expect(valuesOf(await many(all(reserve('b'))), 'seq')).to.deep.equal([600, '2']);
+          expect(valuesOf(await many(all(settle('b', { seq: 2n, cancel: true }))), 'outcome')).to.deep.equal([600, 'late']);
+          const poll = many(all(stable()), 9_000);
+          await play(counters[599]!, [[settle('a', { seq: 1n }), { outcome: 'inTime' }]]);
+          expect((await poll).map((answer) => String(answer['stable'])).join('')).to.equal(`${'0'.repeat(599)}2`);
+          expect(valuesOf(await many(all(settle('a', { seq: 1n }))), 'outcome')).to.deep.equal([600, 'inTime']);
+          expect(valuesOf(await many(all(stable())), 'stable')).to.deep.equal([600, '2']);
+        });
+
+        it('fails the items of such a request individually, without a wait, and refuses 1,001 items', async () => {
+          const many = protocol.performMany?.bind(protocol);
+          if (many === undefined) return;
+          for (const fields of [stable(), reserve('a'), settle('a')]) {
+            const answers = await many(
+              [LAST_UID + 1n, newName('key')].map((counter) => ({ ...fields, counter })),
+              fields.type === 'stable' ? 60_000 : undefined,
+            );
+            expect(answers.map(({ error }) => (error as SeqError | undefined)?.code)).to.deep.equal([INVALID, undefined]);
+            const tooMany = many(Array.from({ length: 1_001 }, () => ({ ...fields, counter: 1n })));
+            expect(await tooMany.catch((error: SeqError) => error.code)).to.equal(INVALID);
+          }
+        });
 
         it('counts a key apart from the uid with the same digits, and only the uid exactly', async () => {
           const uid = newName('uid');

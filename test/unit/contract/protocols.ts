@@ -6,7 +6,7 @@ import { runProgram } from '../../../src/cli/program.js';
 import { SeqClient } from '../../../src/client/client.js';
 import type { Local } from '../../../src/gateway/backend.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
-import { type Operation, OPERATIONS } from '../../../src/model/operation.js';
+import { type ManyType, type Operation, type OperationOf, OPERATIONS } from '../../../src/model/operation.js';
 import { GrpcChannel } from '../../../src/rpc/client/channel.js';
 import { SeqServiceService, SettleOutcome } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { ask } from '../gateway/http.js';
@@ -24,6 +24,8 @@ export interface Protocol {
   perform(operation: Operation<Name>): Promise<Answer>;
   /** Returns the number or the error code for each name, as text. The names are all uids or all keys. */
   nextMany(names: readonly Name[]): Promise<string[]>;
+  /** Sends operations of one type in one request. An item that fails has an `error`. Absent if the protocol has no such request. */
+  performMany?(operations: readonly OperationOf<ManyType, Name>[], waitMs?: number): Promise<Answer[]>;
   close(): unknown;
 }
 
@@ -61,7 +63,7 @@ function nodeClient(address: string): Protocol {
         case 'settle':
           return { outcome: await counter.settle(operation.id, { seq: operation.seq, cancel: operation.cancel }) };
         case 'stable':
-          return { ...(await counter.stability({ after: operation.after, waitMs: operation.waitMs })) };
+          return { ...(await counter.stability({ after: operation.after, waitMs: operation.waitMs, token: operation.token })) };
         default:
           return unreachable(operation);
       }
@@ -77,8 +79,9 @@ function nodeClient(address: string): Protocol {
 function unaryGrpc(address: string): Protocol {
   const channel = new GrpcChannel({ address, clock });
   const methods = Object.values(SeqServiceService) as unknown as MethodDefinition<object, Answer>[];
+  const methodOf = (name: string) => methods.find(({ path }) => path.endsWith(`/${name}`))!;
   const call = async (name: string, fields: object): Promise<Answer> => {
-    const method = methods.find(({ path }) => path.endsWith(`/${name}`))!;
+    const method = methodOf(name);
     try {
       return await channel.call(method, { ...method.requestDeserialize(Buffer.alloc(0)), ...fields }, { timeoutMs: TIMEOUT_MS });
     } catch (error) {
@@ -97,6 +100,20 @@ function unaryGrpc(address: string): Protocol {
     async nextMany(names) {
       const { items } = await (kindOf(names[0]) === 'uid' ? call('NextMany', { uids: names }) : call('NextManyKeys', { keys: names }));
       return (items as Item[]).map(textOf);
+    },
+    async performMany(operations, waitMs = 0) {
+      const { methods: names } = OPERATIONS[operations[0]!.type];
+      const blank = methodOf(names.uid).requestDeserialize(Buffer.alloc(0));
+      const items = operations.map((operation) => ({
+        ...blank,
+        ...operation,
+        counter: { $case: kindOf(operation.counter), value: operation.counter },
+      }));
+      const answers = (await call(names.many!, { items, waitMs }))['items'] as Answer[];
+      // See call(): the refusal of a paused AllocSvr is in the items.
+      if (answers.some(({ error }) => (error as Item['error'])?.code === 'UNAVAILABLE'))
+        return sleep(clock, 10).then(() => this.performMany!(operations, waitMs));
+      return answers.map((answer) => ({ ...answer, outcome: OUTCOMES.get(answer['outcome'] as SettleOutcome) }));
     },
     close: () => channel.close(),
   };
@@ -124,6 +141,10 @@ async function http(address: string): Promise<Protocol> {
       const plural = `${kindOf(names[0])}s`;
       return ((await send(`${plural}:nextMany`, { [plural]: names }))['items'] as Item[]).map(textOf);
     },
+    async performMany(operations, waitMs) {
+      const items = operations.map(({ counter, ...fields }) => ({ [kindOf(counter)]: counter, ...fields, type: undefined, waitMs: undefined }));
+      return (await send(`counters:${operations[0]!.type}Many`, { items, waitMs }))['items'] as Answer[];
+    },
     close: () => gateway.stop().then(() => client.close()),
   };
 }
@@ -138,7 +159,9 @@ function seqctl(address: string): Protocol {
   };
   return {
     perform({ type, counter, ...fields }) {
-      const flags = Object.entries(fields).map(([name, value]) => (name === 'waitMs' ? `--wait=${value}ms` : `--${name}=${value}`));
+      const flags = Object.entries(fields).map(([name, value]) =>
+        name === 'waitMs' ? `--wait=${value}ms` : `--${name === 'token' ? 'after-token' : name}=${value}`,
+      );
       return run([type, typeof counter === 'bigint' ? String(counter) : `--key=${counter}`, ...flags]);
     },
     async nextMany(names) {

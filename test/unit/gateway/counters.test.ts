@@ -4,6 +4,8 @@ import { systemClock as clock } from '../../../src/base/clock.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { MemorySeqServer } from '../../../src/client/testing.js';
 import type { GatewayLimits } from '../../../src/gateway/limits.js';
+import { forward } from '../../../src/gateway/backend.js';
+import { parseUid } from '../../../src/model/ids.js';
 import { HttpGateway } from '../../../src/gateway/server.js';
 import type { Cost } from '../../../src/model/operation.js';
 import { expectIdle } from '../idle.js';
@@ -50,6 +52,32 @@ describe('keys and readers over HTTP', () => {
     }
     await memory.close();
     expect(bugs.splice(0)).to.deep.equal([]);
+  });
+
+  it('charges each item of a batch, and names the item that is invalid', async () => {
+    const items = [
+      { uid: '1', id: 'a' },
+      { key: 'b', id: 'a' },
+    ];
+    await post('counters:reserveMany', { items });
+    expect(costs).to.deep.equal([{ opCount: 2, numberCount: 2 }]);
+    for (const [item, rule] of [
+      [{ id: 'a' }, 'either uid or key'],
+      [{ uid: '1', key: 'b', id: 'a' }, 'either uid or key'],
+      [{ key: 'b' }, 'id must be'],
+      [{ key: 'b', id: 'a', strict: true }, "unknown key 'strict'"],
+    ] as const) {
+      const { status, json } = await post('counters:settleMany', { items: [...items, item] });
+      expect(status).to.equal(400);
+      expect(json.error?.['message']).to.include('items[2]: ').and.to.include(rule);
+    }
+  });
+
+  it('delivers a settle whose caller has left', async () => {
+    const { client } = opened[0]!;
+    const { id, seq } = await client.uid(1).reserve();
+    const answer = await forward(client, { type: 'settle', counter: parseUid(1), id, seq }, { signal: AbortSignal.abort() });
+    expect(answer).to.deep.equal({ outcome: 'inTime' });
   });
 
   it('counts each spelling of a key separately, and apart from the uid', async () => {

@@ -64,7 +64,7 @@ describe('the description of the HTTP gateway', () => {
       expect(faultsOf(json, ref(answers), SCHEMAS), path).to.deep.equal([]);
       expect(faultsOf(example!.answer, ref(answers), SCHEMAS), path).to.deep.equal([]);
       // What says something of the cluster differs from cluster to cluster, and the time left and the token from call to call.
-      if (isCall) expect({ ...json, lastsMs: 0, token: '' }).to.deep.equal({ ...example!.answer, lastsMs: 0, token: '' });
+      if (isCall) expect(withoutVarying(json)).to.deep.equal(withoutVarying(example!.answer));
     }
   });
 
@@ -188,6 +188,10 @@ describe('the description of the HTTP gateway', () => {
     });
   });
 });
+
+function withoutVarying(answer: object): unknown {
+  return JSON.parse(JSON.stringify(answer, (key, value: unknown) => (key === 'lastsMs' || key === 'token' ? 0 : value)));
+}
 
 function many(count: number): string[] {
   return Array.from({ length: count }, (_, at) => String(at));

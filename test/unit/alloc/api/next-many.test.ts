@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { BATCH_UIDS_PER_TURN, type BatchItem, nextMany, nextManyInTurns } from '../../../../src/alloc/api/pending-operations.js';
+import { BATCH_UIDS_PER_TURN, type BatchItem, serveBatch, serveBatchInTurns } from '../../../../src/alloc/api/pending-operations.js';
 import { AllocNode } from '../../../../src/alloc/node.js';
 import type { CounterLocation } from '../../../../src/alloc/types.js';
 import { SeqError } from '../../../../src/base/errors.js';
@@ -26,12 +26,12 @@ describe('nextMany', () => {
   });
   const run = async (...requests: (Next | SeqError)[]): Promise<(bigint | string)[]> => {
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
-    const items = await nextMany({ node, clock, requests, context });
+    const items = await serveBatch<'next'>({ node, clock, requests, context });
     return items.map((item) => (item instanceof SeqError ? item.code : item.first));
   };
 
   const inPieces = (requests: readonly Next[]) => ({
-    uidCount: requests.length,
+    itemCount: requests.length,
     requestsOf: (from: number, to: number) => requests.slice(from, to),
     partOf: (items: readonly BatchItem[]) => items,
   });
@@ -64,7 +64,7 @@ describe('nextMany', () => {
   });
 
   it('answers at once when no window is empty', () => {
-    expect(nextMany({ node, clock, requests: [request(0)], context: { deadlineMs: 0, isCancelled: () => false } })).to.be.an('array');
+    expect(serveBatch<'next'>({ node, clock, requests: [request(0)], context: { deadlineMs: 0, isCancelled: () => false } })).to.be.an('array');
   });
 
   it('refuses each item by itself', async () => {
@@ -92,8 +92,8 @@ describe('nextMany', () => {
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => false };
     // Each uid twice in a piece: no window is empty.
     const requests = Array.from({ length: 2 * BATCH_UIDS_PER_TURN + 1 }, (_, at) => request(0, at % (BATCH_UIDS_PER_TURN / 2)));
-    const pending = nextManyInTurns({ node, clock, ...inPieces(requests), context, workQueue });
-    const other = nextMany({ node, clock, requests: [request(0)], context }) as readonly { readonly first: bigint }[];
+    const pending = serveBatchInTurns(inPieces(requests), { node, clock, context, workQueue });
+    const other = serveBatch<'next'>({ node, clock, requests: [request(0)], context }) as readonly { readonly first: bigint }[];
     expect(other[0]?.first).to.equal(3n);
     await clock.elapse(10);
     const numbers = (await pending).flat().map((item) => (item instanceof SeqError ? item.code : item.first));
@@ -105,7 +105,7 @@ describe('nextMany', () => {
     let isCancelled = false;
     const context = { deadlineMs: clock.nowMs() + 1000, isCancelled: () => isCancelled };
     const requests = Array.from({ length: 3 * BATCH_UIDS_PER_TURN }, (_, at) => request(0, at % BATCH_UIDS_PER_TURN));
-    const pending = nextManyInTurns({ node, clock, ...inPieces(requests), context, workQueue: new FairQueue(clock, { tasksPerTurn: 1 }) }).catch(
+    const pending = serveBatchInTurns(inPieces(requests), { node, clock, context, workQueue: new FairQueue(clock, { tasksPerTurn: 1 }) }).catch(
       (error: unknown) => error,
     );
     isCancelled = true;
@@ -122,7 +122,7 @@ describe('nextMany', () => {
     const confirming = node.confirm(new Set(requests.map(({ counter }) => counter.section)), context);
     await clock.settle();
     const confirmed = await confirming;
-    const items = await nextMany({ node, clock, requests, context, confirmed });
+    const items = await serveBatch<'next'>({ node, clock, requests, context, confirmed });
     expect(items.map((item) => (item instanceof SeqError ? item.code : item.first))).to.deep.equal([
       1n,
       'UNAVAILABLE',

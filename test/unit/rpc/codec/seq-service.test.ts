@@ -1,7 +1,7 @@
 import { expect } from 'chai';
-import { withRoutingTable } from '../../../../src/rpc/codec/seq-service.js';
+import { withExactText, withRoutingTable } from '../../../../src/rpc/codec/seq-service.js';
 import type { RoutingTable } from '../../../../src/rpc/gen/seqsvr/v1/common.js';
-import { GetRouteResponse, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
+import { GetRouteResponse, ReserveManyRequest, RouteServiceService } from '../../../../src/rpc/gen/seqsvr/v1/seq.js';
 
 describe('table codec', () => {
   const TABLE: RoutingTable = {
@@ -40,5 +40,16 @@ describe('table codec', () => {
     });
     for (let asked = 0; asked < 5; asked++) expect(sent({ routing: watched, routingDelta: undefined, sets: undefined }).routing).to.deep.equal(TABLE);
     expect(readCount).to.equal(1);
+  });
+});
+
+describe('requests with text', () => {
+  it('stops decoding a request of a great many empty items early', () => {
+    const { requestDeserialize } = withExactText({}, ReserveManyRequest);
+    const emptyItems = (count: number): Buffer => Buffer.from('0a00'.repeat(count), 'hex');
+    expect(requestDeserialize(emptyItems(1_000)))
+      .to.have.property('items')
+      .with.length(1_000);
+    expect(requestDeserialize(emptyItems(500_000))).to.include({ code: 'INVALID_ARGUMENT' });
   });
 });

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { constants, type Http2Server, type ServerHttp2Session } from 'node:http2';
 import { expect } from 'chai';
 import { FairQueue } from '../../../../src/base/scheduler.js';
-import { LONG_POLL_PATH } from '../../../../src/rpc/server/call-limiter.js';
+import { LONG_POLL_PATHS } from '../../../../src/rpc/server/call-limiter.js';
 import { ADDED_CALLS_MAX, ADDED_CALLS_REVIEW_MS, CALLS_PER_CONNECTION_MAX, limitConcurrentCalls } from '../../../../src/rpc/server/http2-layer.js';
 import { CALLS_TURN_MS, CALLS_WAITING_MAX, guardStreams } from '../../../../src/rpc/server/http2-layer.js';
 import { VirtualClock } from '../../virtual-clock.js';
@@ -40,7 +40,7 @@ class FakeSession extends EventEmitter {
     while (this.polls.length < this.limit) {
       const poll = new FakeCall();
       this.polls.push(poll);
-      this.emit('stream', poll, { ':path': LONG_POLL_PATH });
+      this.emit('stream', poll, { ':path': LONG_POLL_PATHS[0] });
     }
   }
 }
