@@ -4,6 +4,7 @@ import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { Random } from '../base/random.js';
 import { sumUnderWay, type UnderWay } from '../base/under-way.js';
+import { CEILINGS_LEVEL } from '../model/ceilings.js';
 import { type Geometry, isSameGeometry, sectionCountOf, showGeometry } from '../model/geometry.js';
 import { type AllocId, type Incarnation, parseIncarnation, type SectionId } from '../model/ids.js';
 import { counterCountOf, isSameKeySlots, type KeySlots, type SectionLayout } from '../model/keys.js';
@@ -85,6 +86,7 @@ export class Ownership {
   #refreshedAtMs = Number.NEGATIVE_INFINITY;
   #clusterLevel = 0;
   readonly #mayBeSparse = (): boolean => this.#clusterLevel >= SPARSE_PAGES_LEVEL;
+  readonly #mayHaveCeilings = (): boolean => this.#clusterLevel >= CEILINGS_LEVEL;
   /** Set when a drain has sealed all sections and begun to release them. */
   #isReleasingAll = false;
   /** The sections that were opened after the final step of a drain had begun. */
@@ -220,7 +222,7 @@ export class Ownership {
     return this.routing.table?.version;
   }
 
-  #open({ epoch, base, maxSeq }: WindowRange, section: SectionId, installed: CounterPages | undefined): SectionAllocator {
+  #open({ epoch, base, maxSeq, ceilings }: WindowRange, section: SectionId, installed: CounterPages | undefined): SectionAllocator {
     assert(this.#registration !== undefined, 'a section is opened after registration');
     const { raiseBy } = this.#registration;
     const { raiseAheadMs } = this.#options;
@@ -229,7 +231,7 @@ export class Ownership {
     // Spreading shared options here would double the cost of opening a section.
     const [clock, raiser, mayBeSparse] = [this.#clock, this.#raiser, this.#mayBeSparse];
     const options = { clock, raiser, mayBeSparse, section, epoch, uidCount, isKeySection, base, maxSeq, raiseBy, raiseAheadMs, installed };
-    const allocator = new SectionAllocator(options);
+    const allocator = new SectionAllocator(isKeySection ? { ...options, ceilings, mayHaveCeilings: this.#mayHaveCeilings } : options);
     if (this.guard.isDraining) this.#openedLate.push(allocator);
     return allocator;
   }

@@ -11,6 +11,7 @@ import { adminAddressOf, DECISIONS_MAX, Monitor, type Sample } from '../console/
 import { isDialable, splitAddress } from '../model/address.js';
 import { routeRowsOf, type RoutingTable, splitRanges } from '../model/routing.js';
 import type { RaftCore } from '../raft/core.js';
+import { highestOf } from '../model/ceilings.js';
 import type { AuditEvent } from '../rpc/auth/audit.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { versionToWire } from '../rpc/codec/model.js';
@@ -175,13 +176,14 @@ export function storePages(server: () => Pick<StoreServer, 'node' | 'status'> | 
     routes: (slice) => routingPage(server()?.node.state.table(), slice),
     sections: (slice) => {
       const { sections } = server()?.node.state ?? { sections: [] };
-      const rows = sliced(sections, slice).map(({ owner, epoch, base, maxSeq, next, handoff }, index) => ({
+      const rows = sliced(sections, slice).map(({ owner, epoch, base, maxSeq, ceilings, next, handoff }, index) => ({
         section: slice.from + index,
         owner: owner?.allocId,
         incarnation: owner?.incarnation,
         epoch: BigInt(epoch),
-        base,
-        maxSeq,
+        base: highestOf(base, ceilings),
+        maxSeq: highestOf(maxSeq, ceilings),
+        ...(ceilings && { sharedMaxSeq: maxSeq, ownCeilingCount: ceilings.length }),
         next: next?.allocId,
         handoffFrom: handoff?.from,
       }));
@@ -203,7 +205,7 @@ export function allocPages(server: () => Pick<AllocServer, 'node' | 'status'> | 
         isOpen: allocator.isOpen,
         isLost: allocator.isLost,
         trueMax: allocator.trueMax,
-        maxSeq: allocator.maxSeq,
+        maxSeq: allocator.highestCeiling,
         headroomRatio: allocator.headroomRatio,
         callsPerSecond: Math.round(allocator.callsPerSecond),
         residentUidCount: allocator.residentUidCount,

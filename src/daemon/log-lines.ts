@@ -169,6 +169,10 @@ export const STORE_EVENT_DOCS: DocsOf<StoreEvent> = {
   snapshotSent: { when: 'A snapshot was delivered to a member.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'tookMs'] },
   snapshotFailed: { when: 'A snapshot could not be delivered. Raft will retry.', fields: ['peerId', 'index', 'totalBytes', 'attemptCount', 'why'] },
   snapshotReceived: { when: 'A snapshot was received, verified and passed to Raft.', fields: ['peerId', 'index', 'totalBytes'] },
+  ceilingsFolded: {
+    when: 'A key section had too many own ceilings, so the lowest now lift all its keys after a crash.',
+    fields: ['section', 'ceilingCount', 'formerMaxSeq', 'maxSeq'],
+  },
   backupSent: { when: 'An operator downloaded a snapshot of the cluster.', fields: ['index', 'totalBytes', 'takenAtMs'] },
   removedFromCluster: { when: 'A member reported that this store was removed from the cluster. The store stops.', fields: ['by'] },
   settingIgnored: {

@@ -35,6 +35,7 @@ export const STORE_LEVELS = {
   removedFromCluster: 'error',
   peerRefused: 'warn',
   badMessage: 'warn',
+  ceilingsFolded: 'warn',
   commandRefused: 'warn',
   settingIgnored: 'warn',
 } as const satisfies { readonly [Type in StoreEvent['type']]?: LogLevel };

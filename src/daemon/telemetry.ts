@@ -242,6 +242,7 @@ function storeObserver(store: StoreMetrics, isLeading: () => boolean): Observer<
     dataDeleted: () => store.dataDeleted(),
     stateDiffers: () => store.stateDiffers(),
     backupSent: (event) => store.backupSent(event),
+    ceilingsFolded: (event) => store.ceilingsFolded(event),
     sectionsAssigned: decided,
     movePlanned: decided,
   });
@@ -288,6 +289,7 @@ function readStore(server: WatchedStore): StoreReading {
       const { role } = server.status();
       return role?.$case === 'store' ? (role.value.expiredCount ?? 0) : 0;
     },
+    ownCeilingCount: () => state.ownCeilingCount,
     version: state.version,
     peers: transport.counts,
   };

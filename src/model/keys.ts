@@ -95,6 +95,11 @@ export function counterCountOf({ geometry, keySlots }: SectionLayout, section: S
   return Math.min(keySlots.slotsPerSection, keySlots.slotCount - keySection * keySlots.slotsPerSection);
 }
 
+/** Returns the number of key slots in a section, which is 0 for a section of uids. */
+export function keySlotCountOf(layout: SectionLayout, section: number): number {
+  return section < sectionCountOf(layout.geometry) ? 0 : counterCountOf(layout, section as SectionId);
+}
+
 /** Returns the slots in which this set may count keys, or `undefined` if it has none or has retired them. */
 export function servedKeySlotsOf({ keySlots }: SectionLayout): KeySlots | undefined {
   return keySlots?.isRetired ? undefined : keySlots;

@@ -1,3 +1,4 @@
+import type { OwnCeiling } from './ceilings.js';
 import type { AllocId, Epoch, SectionId, Seq } from './ids.js';
 
 /** The most that one raise may add to a maxSeq, so that a faulty request cannot exhaust the number space. */
@@ -45,6 +46,8 @@ export interface WindowRange {
   readonly base: Seq;
   /** The highest number that may be allocated. */
   readonly maxSeq: Seq;
+  /** The exceptions to `base` and `maxSeq`, for a single key section. Like maxSeq, they may lack the raises of this epoch. */
+  readonly ceilings?: readonly OwnCeiling[];
   /** True if a planned move is waiting for the owner to seal and release these sections. */
   readonly leaving: boolean;
   /** The successor, if the sections are leaving. */

@@ -60,6 +60,14 @@ export type StoreEvent =
   | { readonly type: 'sectionsAssigned'; readonly sectionCount: number; readonly reason: string; readonly version: string; readonly cause?: string }
   | { readonly type: 'movePlanned'; readonly sectionCount: number; readonly reason: string; readonly version: string; readonly cause?: string }
   | { readonly type: 'sectionsReleased'; readonly allocId: string; readonly releasedCount: number; readonly refusedCount: number }
+  /** A section had too many own ceilings. The lowest were folded into its maxSeq. */
+  | {
+      readonly type: 'ceilingsFolded';
+      readonly section: number;
+      readonly ceilingCount: number;
+      readonly formerMaxSeq: bigint;
+      readonly maxSeq: bigint;
+    }
   | { readonly type: 'commandRefused'; readonly command: string; readonly code: string; readonly why: string };
 
 /** Why a peer or one of its streams was rejected. */

@@ -541,6 +541,7 @@ function emitCommand(command: Command, result: Result, { version, cause, observe
   }
   if (command.type === 'member') observe({ type: 'memberKnown', nodeId: command.id, nodeUuid: command.nodeUuid, peerAddress: command.peerAddress });
   if (command.type === 'drain') observe({ type: 'allocDraining', allocId: command.allocId, incarnation: command.incarnation });
+  if (result.type === 'raises') for (const fold of result.folds ?? []) observe({ type: 'ceilingsFolded', ...fold });
   if (command.type === 'raiseLevel') observe({ type: 'levelRaised', level: command.level, reason: command.reason });
   if (command.type === 'release' && result.type === 'released')
     observe({ type: 'sectionsReleased', allocId: command.allocId, releasedCount: result.releasedCount, refusedCount: result.refusedCount });

@@ -56,6 +56,8 @@ export interface StoreReading {
   readonly expiredCount?: () => number;
   /** Sections without an owner, as applied here. */
   readonly unassignedCount: number;
+  /** Counts the keys with a ceiling of their own, as applied here. */
+  readonly ownCeilingCount?: () => number;
   readonly version: Version;
   readonly peers: PeerReading;
 }
@@ -92,6 +94,7 @@ export class StoreMetrics {
   readonly #diskStalls: Meter;
   readonly #stateDiffers: Meter;
   readonly #dataDeleted: Meter;
+  readonly #folds: Meter;
   #backupTakenAtMs = 0;
   #isBlocked = false;
   #leaderTerm = 0;
@@ -128,6 +131,8 @@ export class StoreMetrics {
       'Numbers skipped because an AllocSvr ended with unused windows, according to its last renewal.',
       { label: 'reason', values: ['restart', 'takeover'] },
     );
+    metrics.gauge('seqsvr_store_own_ceilings', 'Keys that have a ceiling of their own.', () => read()?.ownCeilingCount?.() ?? 0);
+    this.#folds = metrics.counter('seqsvr_store_ceilings_folded_total', 'Own ceilings of keys that were folded into the max_seq of a full section.');
     this.#diskStalls = metrics.counter('seqsvr_store_disk_stalls_total', 'Writes that took longer than an election timeout.');
     this.#dataDeleted = metrics.counter('seqsvr_store_data_deleted_total', 'Checks that found a file of the data directory missing.');
     this.#stateDiffers = metrics.counter(
@@ -165,6 +170,10 @@ export class StoreMetrics {
   /** `takenAtMs` is Unix time. */
   backupSent({ takenAtMs }: { readonly takenAtMs: number }): void {
     this.#backupTakenAtMs = takenAtMs;
+  }
+
+  ceilingsFolded({ ceilingCount }: { readonly ceilingCount: number }): void {
+    this.#folds.add(ceilingCount);
   }
 
   diskStalled(): void {

@@ -14,6 +14,7 @@ export interface Wanted {
 export const USAGE = `npm run model [-- OPTIONS]
   without options: every scope, then every mutant
   --scope NAME     one of ${Object.keys(SCOPES).join(', ')}, or whole
+  --ceilings       only the own ceilings of keys: their scopes, then their mutants
   --mutant NAME    one of ${MUTANTS.join(', ')}
   --KEY NUMBER     a bound of your own, of ${Object.keys(SMALL).join(', ')}; what is not said is smallest (booleans: 0 or 1)
   --recover N      ask one state in N whether it can get well again (20)`;

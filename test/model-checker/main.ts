@@ -1,5 +1,6 @@
 import { parseArgs, USAGE } from './args.js';
 import { type Bounds, SMALL } from './bounds.js';
+import { CEILING_MUTANTS, CEILING_SCOPES, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
 import { type Exploration, explore } from './explore.js';
 import { boundsOf, type Mutant, withoutOf } from './mutants.js';
 
@@ -15,6 +16,7 @@ try {
 }
 
 function main(args: readonly string[]): number {
+  if (args.length === 1 && args[0] === '--ceilings') return verdictOf(checkCeilings());
   const wanted = parseArgs(args);
   if (wanted === undefined) {
     console.log(USAGE);
@@ -35,6 +37,28 @@ function main(args: readonly string[]): number {
   }
   if (!isRuleTest) console.log(`${stateCount.toLocaleString('en')} states in all`);
   for (const mutant of mutants) failureCount += tellMutant(mutant, isCustom ? (scopes[0]?.[1] ?? SMALL) : boundsOf(mutant), isRuleTest) ? 0 : 1;
+  return verdictOf(failureCount + (args.length === 0 ? checkCeilings() : 0));
+}
+
+/** Explores the scopes and mutants of own ceilings, and returns the number of failures. */
+function checkCeilings(): number {
+  let failureCount = 0;
+  for (const [name, bounds] of Object.entries(CEILING_SCOPES)) {
+    const { stateCount, violation } = exploreCeilings(bounds);
+    console.log(`own ceilings, ${name}: ${violation === undefined ? 'PASS' : 'FAIL'}, ${stateCount.toLocaleString('en')} states`);
+    tellViolation({ violation });
+    if (violation !== undefined) failureCount += 1;
+  }
+  for (const [mutant, without] of Object.entries(CEILING_MUTANTS)) {
+    const { violation } = exploreCeilings(ceilingBoundsOf(mutant as CeilingMutant), mutant as CeilingMutant);
+    console.log(`  ${mutant.padEnd(22)} ${violation === undefined ? 'NOT FOUND' : `found, ${violation.trace.length} steps`}: ${without}`);
+    if (violation === undefined) failureCount += 1;
+  }
+  return failureCount;
+}
+
+/** Prints the verdict and returns the exit code. */
+function verdictOf(failureCount: number): number {
   console.log(failureCount === 0 ? 'PASS' : `FAIL: ${failureCount}`);
   return failureCount === 0 ? 0 : 1;
 }
@@ -48,7 +72,7 @@ function tellMutant(mutant: Mutant, bounds: Bounds, isTold: boolean): boolean {
   return found.violation !== undefined;
 }
 
-function tellViolation({ violation }: Exploration): void {
+function tellViolation({ violation }: Partial<Pick<Exploration, 'violation'>>): void {
   if (violation === undefined) return;
   console.log(`  ${violation.what}`);
   for (const [index, step] of violation.trace.entries()) console.log(`  ${String(index + 1).padStart(4)}  ${step}`);

@@ -1,5 +1,6 @@
 import { expect } from 'chai';
 import { type Bounds, leaseTermsOf, SMALL, waitTicksOf } from './bounds.js';
+import { CEILING_MUTANTS, ceilingBoundsOf, type CeilingMutant, exploreCeilings } from './ceilings.js';
 import { explore } from './explore.js';
 import { boundsOf, MUTANTS, withoutOf } from './mutants.js';
 
@@ -47,4 +48,20 @@ describe('the protocol of leases, epochs and hand-offs, in every order within sm
     ] as const)
       expect(waitTicksOf(leaseTermsOf({ lease, skew, leaseChanges: 0 }))).to.equal(lease + skew);
   });
+});
+
+describe('own ceilings of keys, in every order within small bounds', function () {
+  this.timeout(60_000);
+
+  it('never repeat a number through folds, lost replies, handoffs, crashes, restores and an AllocSvr of 0.2.0', () => {
+    const { violation, stateCount } = exploreCeilings({ slots: 2, epochs: 2, seqMax: 2, restores: true });
+    expect(violation).to.equal(undefined);
+    expect(stateCount).to.be.greaterThan(1_000);
+  });
+
+  for (const [mutant, without] of Object.entries(CEILING_MUTANTS)) {
+    it(`break a guarantee when ${without}`, () => {
+      expect(exploreCeilings(ceilingBoundsOf(mutant as CeilingMutant), mutant as CeilingMutant).violation?.what).to.match(/^[02R]\. /);
+    });
+  }
 });

@@ -170,9 +170,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('ceiling-off-by-one', {
     rule: 'invariant 2: no number above maxSeq is handed out',
     file: 'alloc/counters/counters.ts',
-    from: 'if (needed > this.#maxSeq) return undefined;',
+    from: 'if (needed > this.#maxSeq && needed > ownCeiling) return undefined;',
     to: 'if (needed > this.#maxSeq + 1n) return undefined;',
-    also: [{ from: 'assert(this.#trueMax <= this.#maxSeq,', to: 'void (this.#trueMax <= this.#maxSeq,' }],
+    also: [{ from: 'assert(this.#sharedMax <= this.#maxSeq,', to: 'void (this.#sharedMax <= this.#maxSeq,' }],
     test: ['alloc/counters/counters.test.ts', 'hands out maxSeq itself and nothing above it'],
     isForSim: true,
   }),
@@ -208,9 +208,9 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('advance-before-its-raise', {
     rule: 'invariant 2: a counter is lifted only below a ceiling that was committed',
     file: 'alloc/counters/counters.ts',
-    from: 'if (target > this.#maxSeq) return undefined;',
+    from: 'if (target > this.#maxSeq && target > ownCeiling) return undefined;',
     to: '',
-    also: [{ from: 'assert(this.#trueMax <= this.#maxSeq,', to: 'void (this.#trueMax <= this.#maxSeq,' }],
+    also: [{ from: 'assert(this.#sharedMax <= this.#maxSeq,', to: 'void (this.#sharedMax <= this.#maxSeq,' }],
     test: ['alloc/counters/counters-model.test.ts', 'are the same whatever is done'],
     isForSim: true,
   }),
@@ -442,7 +442,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
   mutant('frame-never-makes-a-raise-due', {
     rule: 'the number that makes a raise due goes the way that asks for it',
     file: 'alloc/counters/section-allocator.ts',
-    from: 'this.#counters.limitUpTo(this.#dueAt - 1n)',
+    from: 'this.#counters.limitUpTo(slowFrom - 1n)',
     to: 'this.#counters.limitUpTo(this.#counters.maxSeq)',
     test: ['alloc/counters/section-allocator.test.ts', 'takes the slow path at the low-water mark'],
   }),

@@ -1,6 +1,7 @@
 import { ALLOC_MUTANTS } from './alloc-mutants.js';
 import { ARBITER_MUTANTS } from './arbiter-mutants.js';
 import { BASE_MUTANTS } from './base-mutants.js';
+import { CEILING_MUTANTS } from './ceiling-mutants.js';
 import { CLI_MUTANTS } from './cli-mutants.js';
 import { CLIENT_MUTANTS } from './client-mutants.js';
 import { CONSOLE_MUTANTS } from './console-mutants.js';
@@ -25,6 +26,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ALLOC_MUTANTS,
   ...ARBITER_MUTANTS,
   ...BASE_MUTANTS,
+  ...CEILING_MUTANTS,
   ...CLI_MUTANTS,
   ...CLIENT_MUTANTS,
   ...CONSOLE_MUTANTS,

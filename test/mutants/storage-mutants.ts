@@ -12,8 +12,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   mutant('recovery-without-a-bump', {
     rule: 'rule 8, H18, F15: a recovery begins above everything that was handed out',
     file: 'store/snapshot/restart-state.ts',
-    from: 'const lifted = maxSeq + bump;',
-    to: 'const lifted = maxSeq;',
+    from: 'return toSeq(ceiling + bump);',
+    to: 'return toSeq(ceiling);',
     test: ['store/snapshot/restart-state.test.ts', 'raises every section above its old ceiling'],
   }),
   mutant('recovery-bump-below-one-raise', {
@@ -96,16 +96,16 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   }),
   mutant('late-raise-lowers', {
     rule: 'rule 2, invariant 4, hazard 46: max() makes a raise that is repeated or late harmless',
-    file: 'store/state/state-machine.ts',
-    from: 'const maxSeq = item.to > section.maxSeq ? item.to : section.maxSeq;',
-    to: 'const maxSeq = item.to;',
+    file: 'model/ceilings.ts',
+    from: 'const maxSeq = raise.maxSeq > before.maxSeq ? raise.maxSeq : before.maxSeq;',
+    to: 'const maxSeq = raise.maxSeq;',
     test: ['store/state/state-machine.test.ts', 'is idempotent'],
     isForSim: true,
   }),
   mutant('raise-without-a-cap', {
     rule: 'rule 2: one raise lifts only so far',
     file: 'store/state/state-machine.ts',
-    from: 'if (to - section.maxSeq > RAISE_DELTA_MAX)',
+    from: 'if (delta > RAISE_DELTA_MAX)',
     to: 'if (false)',
     test: ['store/state/state-machine.test.ts', 'lifts by at most 2^40, so that one wrong request does not burn the number space'],
   }),
@@ -248,8 +248,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   mutant('windows-joined-in-spite-of-their-base', {
     rule: 'invariant 1: an owner learns the base of each section, and hands out nothing below it',
     file: 'store/state/state.ts',
-    from: 'one.base === other.base && one.maxSeq === other.maxSeq && one.next?.allocId',
-    to: 'one.maxSeq === other.maxSeq && one.next?.allocId',
+    from: 'one.base === other.base && isSameCeiling(one, other) && one.next?.allocId',
+    to: 'isSameCeiling(one, other) && one.next?.allocId',
     test: ['store/state/state-machine-properties.test.ts', 'tells an owner of each section by itself'],
   }),
   mutant('missing-database-made-anew', {

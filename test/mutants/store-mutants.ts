@@ -287,22 +287,22 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   mutant('import-counted-twice', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
     file: 'store/state/imports.ts',
-    from: 'from > upTo ? from : upTo',
-    to: 'from',
+    from: 'span.from > upTo ? span.from : upTo',
+    to: 'span.from',
     test: ['store/state/imports.test.ts', 'counts a repeated span once'],
   }),
   mutant('import-beyond-max-seq', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
     file: 'store/state/imports.ts',
-    from: 'to < maxSeq ? to : maxSeq',
-    to: 'to',
+    from: 'span.to < ceiling ? span.to : ceiling',
+    to: 'span.to',
     test: ['store/state/imports.test.ts', 'has really grown'],
   }),
   mutant('counters-below-an-import-not-lifted', {
     rule: 'the bump of a restore excludes only growth that is known to be an import',
     file: 'store/snapshot/restart-state.ts',
-    from: 'bump: bump + extra,',
-    to: 'bump,',
+    from: '=> bump + extraOf(slot)',
+    to: '=> bump',
     test: ['store/state/imports.test.ts', 'lifts only the imported section'],
   }),
 ];

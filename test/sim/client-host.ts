@@ -1,5 +1,6 @@
 import { SeqError } from '../../src/base/errors.js';
 import type { SeqClient } from '../../src/client/client.js';
+import { RANGE_COUNT_MAX } from '../../src/model/operation.js';
 import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { AnyOperation, Operation, Outcome } from '../../src/verify/history.js';
 import type { SimCluster } from './cluster.js';
@@ -20,6 +21,9 @@ const MANY_UIDS = 5;
 const RANGE_MAX = 40;
 /** How far counters are lifted: a little, past a window, past several. */
 const LIFTS = [3, 700, 30_000] as const;
+
+/** How far a large or busy key moves at once, as a multiple of raiseBy: just past the cap of its section, and far past it. */
+const FAR_LIFTS = [15, 1_000] as const;
 
 /** What clients saw, stamped by the world's time; equal moments are told apart by the order in which they came. */
 export class Recorder {
@@ -132,8 +136,11 @@ export class ClientHost {
     const id = random.pick(isWanted ? [...this.#wanted] : counters);
     if (!isWanted && random.chance(currentShare)) return this.#current(id, strict);
     if (!isWanted && random.chance(manyShare)) return this.#many(counters, strict);
-    if (!isWanted && advanceShare > 0 && random.chance(advanceShare)) return this.#advance(id);
-    const count = random.chance(rangeShare) ? 1 + random.below(RANGE_MAX) : 1;
+    if (!isWanted && advanceShare > 0 && random.chance(advanceShare)) return this.#advance(id, random.pick(LIFTS));
+    const farShare = typeof id === 'string' && !isWanted ? (this.#options.keys?.farShare ?? 0) : 0;
+    const farBy = farShare > 0 && random.chance(farShare) ? this.#options.raiseBy * random.pick(FAR_LIFTS) : 0;
+    if (farBy > 0 && random.chance(0.5)) return this.#advance(id, farBy);
+    const count = farBy > 0 || random.chance(rangeShare) ? 1 + random.below(Math.min(farBy || RANGE_MAX, RANGE_COUNT_MAX)) : 1;
     const invokedNs = this.#recorder.stamp();
     const outcome = await outcomeOf(async () => {
       const { first, last } = await counterAt(this.#client, id).nextRange(count, { strict });
@@ -148,9 +155,9 @@ export class ClientHost {
     this.#record(id, { call: 'current', count: 0, invokedNs, outcome, strict });
   }
 
-  async #advance(id: CounterId): Promise<void> {
+  async #advance(id: CounterId, byMax: number): Promise<void> {
     const { random } = this.process;
-    const to = (this.#highest.get(id) ?? 0n) + BigInt(1 + random.below(random.pick(LIFTS)));
+    const to = (this.#highest.get(id) ?? 0n) + BigInt(1 + random.below(byMax));
     const invokedNs = this.#recorder.stamp();
     const outcome = await outcomeOf(async () => ({ type: 'value', seq: await counterAt(this.#client, id).advance(to), exact: true }));
     this.#record(id, { call: 'advance', count: 0, to, invokedNs, outcome, strict: false });

@@ -71,6 +71,8 @@ export interface KeyOptions {
   readonly slotsPerSection: number;
   /** From this moment an operator tries to enable keys. Absent: the cluster is founded with them. */
   readonly enableAtMs?: number;
+  /** The share of calls to keys that move one far ahead, by an advance or a large range. Absent in older saved runs. */
+  readonly farShare?: number;
 }
 
 /** The client method that a reader uses. */
@@ -185,7 +187,7 @@ export function drawMistakeOptions(seed: number, overrides: Partial<SimOptions> 
     faults: (['storeKill', 'allocKill', 'allocDrain'] as const).filter(() => random.chance(0.4)),
     faultEveryMs: 8_000,
     safetyMs: 60_000,
-    keys: { slotCount: 1_000, slotsPerSection: 500 },
+    keys: { slotCount: 1_000, slotsPerSection: 500, farShare: 0.2 },
     sync: undefined,
     mistakes: { setCount: random.pick([1, 2, 2, 3]), count: 3, membersHaveKeySlots: random.chance(0.7) },
     ...overrides,
@@ -195,8 +197,9 @@ export function drawMistakeOptions(seed: number, overrides: Partial<SimOptions> 
 /** Most runs have fewer slots than keys, so that keys share counters. */
 function drawKeys(random: SeededRandom, isFoundedByOlder: boolean): KeyOptions | undefined {
   if (random.chance(0.4)) return undefined;
-  const slotCount = random.pick([1, 3, 5, 100_000]);
-  const slots = { slotCount, slotsPerSection: Math.ceil(slotCount / random.pick([1, 2, 3])) };
+  // A section has room for one own ceiling in eight slots, so all but the largest size fold.
+  const slotCount = random.pick([1, 3, 5, 12, 20, 100_000]);
+  const slots = { slotCount, slotsPerSection: Math.ceil(slotCount / random.pick([1, 2, 3])), farShare: random.pick([0, 0.1, 0.3, 0.5]) };
   return isFoundedByOlder || random.chance(0.4) ? { ...slots, enableAtMs: random.below(15_000) } : slots;
 }
 

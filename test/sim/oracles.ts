@@ -1,5 +1,7 @@
-import type { SectionId } from '../../src/model/ids.js';
+import { ceilingOf, type Ceilings, highestOf, slotsOf } from '../../src/model/ceilings.js';
+import type { SectionId, Seq } from '../../src/model/ids.js';
 import { isNewer, type Version } from '../../src/model/version.js';
+import { assignmentOf } from '../../src/store/api/store-service.js';
 import type { StoreNode } from '../../src/store/node.js';
 import { checkInvariants, type RaftView, viewOf } from '../unit/raft/invariants.js';
 import type { AllocHost } from './alloc-host.js';
@@ -37,12 +39,11 @@ interface Seen {
   readonly view: RaftView;
 }
 
-interface Committed {
+interface Committed extends Ceilings {
   readonly epoch: number;
   readonly base: bigint;
-  readonly maxSeq: bigint;
   /** The highest maxSeq of the epoch: a release lowers it. */
-  readonly highest: bigint;
+  readonly highest: Seq;
 }
 
 /** Everything that was ever committed anywhere, and what every node shows now: asked after each event. */
@@ -96,9 +97,12 @@ export class Oracles {
       // Not isServingAt(): that would have the node look at its clocks, which it must do by itself.
       const isServing = node.leaseLeftMsAt(host.machine.now()) > 0;
       for (const allocator of node.opened) {
-        const { section, epoch, maxSeq, trueMax } = allocator;
-        if (trueMax > maxSeq) this.#report('ceiling', `${host.name}: section ${section} handed out ${trueMax}, above its ceiling ${maxSeq}`);
+        const { section, epoch, maxSeq, trueMax, sharedMax, highestCeiling } = allocator;
+        if (sharedMax > maxSeq || trueMax > highestCeiling)
+          this.#report('ceiling', `${host.name}: section ${section} handed out ${sharedMax} and ${trueMax}, above ${maxSeq} or ${highestCeiling}`);
         const committed = this.#sections[section];
+        if (allocator.isOpen && epoch === committed?.epoch && highestCeiling > highestOf(committed.highest, committed.ceilings))
+          this.#report('ceiling', `${host.name}: section ${section} has an own ceiling ${highestCeiling} that is not committed`);
         // What was raised last in an epoch that is over may have been committed in one go with its end: that is not seen from here.
         const isAbove = committed === undefined || epoch > committed.epoch || (epoch === committed.epoch && maxSeq > committed.highest);
         if (isAbove)
@@ -174,16 +178,37 @@ export class Oracles {
     if (this.#version !== undefined && isNewer(this.#version, state.version))
       this.#report('wentBack', `${host.name}: the routing version is ${state.version.value}, it was ${this.#version.value}`);
     this.#version = state.version;
-    this.#sections = state.sections.map(({ epoch, base, maxSeq }, section) => {
+    this.#sections = state.sections.map(({ epoch, base, maxSeq, ceilings }, section) => {
       const before = this.#sections[section];
+      if (before !== undefined && before.ceilings !== ceilings) this.#checkOwnCeilings(section, before, { maxSeq, ceilings });
       if (before !== undefined && epoch < before.epoch) this.#report('wentBack', `section ${section}: epoch ${epoch} after ${before.epoch}`);
       if (before !== undefined && epoch === before.epoch && maxSeq < before.maxSeq && state.sections[section]?.owner !== undefined)
         this.#report('wentBack', `section ${section}, epoch ${epoch}: max_seq ${maxSeq} after ${before.maxSeq}`);
       if (base > maxSeq) this.#report('wentBack', `section ${section}: base ${base} above max_seq ${maxSeq}`);
       const highest = before !== undefined && before.epoch === epoch && before.highest > maxSeq ? before.highest : maxSeq;
-      return { epoch, base, maxSeq, highest };
+      return { epoch, base, maxSeq, ceilings, highest };
     });
     if (hasEqualCeilings(state.sections)) this.#reached?.('sections.equalCeilings');
+    this.#checkOlderAlloc(state);
+  }
+
+  /** An own ceiling never goes back: it stays, or maxSeq covers it. */
+  #checkOwnCeilings(section: number, before: Ceilings, after: Ceilings): void {
+    this.#reached?.('ceilings.own');
+    for (const { slot, ceiling } of before.ceilings ?? []) {
+      if (!slotsOf(after).includes(slot)) this.#reached?.('ceilings.folded');
+      if (ceilingOf(after, slot) < ceiling) this.#report('wentBack', `section ${section}: the own ceiling ${ceiling} of slot ${slot} is lost`);
+    }
+  }
+
+  /** Asks for windows as a returning AllocSvr of 0.2.0 would, which states no cluster level and starts every key at `base`. */
+  #checkOlderAlloc(state: StoreNode['state']): void {
+    for (const [section, { owner, ceilings }] of state.sections.entries()) {
+      if (owner === undefined || ceilings === undefined) continue;
+      const windows = assignmentOf({ state }, owner)?.windows ?? [];
+      if (windows.some(({ firstSection, sectionCount }) => firstSection <= section && section < firstSection + sectionCount))
+        this.#report('ceiling', `an AllocSvr of 0.2.0 would serve section ${section} without its own ceilings`);
+    }
   }
 }
 

@@ -33,6 +33,8 @@ export const SITUATIONS: readonly string[] = [
   'store.peerRefused',
   'store.removedFromCluster',
   'store.snapshotInstalled',
+  'ceilings.own',
+  'ceilings.folded',
   'sections.equalCeilings',
   'sections.suspectSealed',
   'sets.servedAtNewSeed',

@@ -346,7 +346,7 @@ export class AllocService {
         residentUidCount: BigInt(section.residentUidCount),
         callsPerSecond: Math.round(section.callsPerSecond),
         trueMax: section.trueMax,
-        maxSeq: section.maxSeq,
+        maxSeq: section.highestCeiling,
       })),
     };
   }

@@ -1,6 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { SeqError } from '../../base/errors.js';
-import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
+import { highestOf, type OwnCeiling } from '../../model/ceilings.js';
+import { type Epoch, NO_SEQ, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
 import { type Distance, HotCounters, SlotWords, SPARSE_COUNT_MAX } from './hot-counters.js';
 import {
   type CounterPage,
@@ -71,7 +72,8 @@ export interface SealedCounters extends CounterPages {
  *
  * An untouched uid uses no memory, because its curSeq is the default. The default is `base`, which is at or above every
  * number of earlier epochs. After a handoff it is the default of the previous owner's counters.
- * Invariant: default <= curSeq of every uid <= trueMax <= maxSeq, and maxSeq is committed.
+ * Invariant: default <= curSeq of every uid <= sharedMax <= maxSeq, and maxSeq is committed. The exception is a key slot
+ * at or below its own ceiling, which the caller passes as `ownCeiling` once it is committed.
  *
  * A page is the unit of a handoff here. It covers one or several memory pages of HotCounters.
  */
@@ -89,33 +91,41 @@ export class SectionCounters {
   /** Cached page hashes. A hash is valid only while none of its memory pages has changed. */
   #hashes: Map<number, Uint8Array> | undefined;
   #maxSeq: Seq;
-  #trueMax: Seq;
+  #sharedMax: Seq;
+  /** At or above every number that an own ceiling covers. */
+  #ownMax: Seq;
 
   /**
    * `maxSeq` must be committed. The slots are [0, uidCount). `installed` holds the previous owner's counters, all at or
-   * below `base`; without it every counter starts at `base`. `epoch` is only passed on to `hot`. `mayBeSparse` says whether
+   * below `base`; without it every counter starts at `base`. For the slots in `ceilings`, the larger of `base` and the
+   * own ceiling takes the place of `base`. `epoch` is only passed on to `hot`. `mayBeSparse` says whether
    * every node of the cluster can read SPARSE_UID_PAGES.
    */
   constructor(options: {
     readonly uidCount: number;
     readonly base: Seq;
     readonly maxSeq: Seq;
+    readonly ceilings?: readonly OwnCeiling[] | undefined;
     readonly epoch?: Epoch;
     readonly isKeySection?: boolean | undefined;
     readonly installed?: CounterPages | undefined;
     readonly mayBeSparse?: (() => boolean) | undefined;
   }) {
-    const { uidCount, epoch = 0, installed, isKeySection = false } = options;
+    const { uidCount, epoch = 0, ceilings, installed, isKeySection = false } = options;
     assert(installed === undefined || (installed.isKeySection ?? false) === isKeySection, 'installed pages have the format of their section');
     this.#chosenFormat = isKeySection ? KEY_PAGES : undefined;
     this.#mayBeSparse = options.mayBeSparse;
     assert(options.base <= options.maxSeq, 'base <= maxSeq');
     this.#maxSeq = options.maxSeq;
-    this.#trueMax = options.base;
+    this.#sharedMax = options.base;
+    this.#ownMax = highestOf(NO_SEQ, ceilings);
     this.#defaultSeq = installed?.defaultSeq ?? options.base;
     assert(this.#defaultSeq <= options.base, 'the numbers of earlier epochs are at or below base');
     this.hot = new HotCounters({ uidCount, epoch, defaultSeq: this.#defaultSeq, top: this.#distanceOf(options.base) });
-    if (installed === undefined) return;
+    if (installed === undefined) {
+      for (const { slot, ceiling } of ceilings ?? []) if (ceiling > options.base) this.#write(slot, ceiling, ceiling);
+      return;
+    }
     this.#chosenFormat = formatOf(installed);
     for (const page of installed.touchedPages()) this.#install(page, installed.copyPage(page));
     if (!isKeySection && this.#encoded === undefined) this.#chosenFormat = undefined;
@@ -126,14 +136,20 @@ export class SectionCounters {
     return this.#maxSeq;
   }
 
-  /** The highest number handed out for any uid in this or an earlier epoch. At least `base`. */
+  /** The highest number handed out for any uid in this or an earlier epoch. At least `base` and the first own ceilings. */
   get trueMax(): Seq {
+    const { sharedMax } = this;
+    return this.#ownMax > sharedMax ? this.#ownMax : sharedMax;
+  }
+
+  /** The highest number that no own ceiling covers. At least `base`, and equal to trueMax for uids. */
+  get sharedMax(): Seq {
     const hot = this.hot;
     if (hot.isTopAhead) {
-      this.#trueMax = (this.#defaultSeq + BigInt(hot.top)) as Seq;
+      this.#sharedMax = (this.#defaultSeq + BigInt(hot.top)) as Seq;
       hot.isTopAhead = false;
     }
-    return this.#trueMax;
+    return this.#sharedMax;
   }
 
   /** The curSeq of every untouched uid. */
@@ -167,12 +183,12 @@ export class SectionCounters {
    * Takes `count` consecutive numbers and returns the first. Returns `undefined` and takes nothing if maxSeq must first
    * be raised to `neededFor(slot, count)`. Throws OUT_OF_RANGE instead of wrapping around.
    */
-  next(slot: Slot, count: number): Seq | undefined {
+  next(slot: Slot, count: number, ownCeiling = NO_SEQ): Seq | undefined {
     const needed = this.neededFor(slot, count);
-    if (needed > this.#maxSeq) return undefined;
+    if (needed > this.#maxSeq && needed > ownCeiling) return undefined;
 
     const cur = this.#curSeqAt(slot);
-    this.#write(slot, needed);
+    this.#write(slot, needed, ownCeiling);
     return toSeq(cur + 1n);
   }
 
@@ -202,11 +218,11 @@ export class SectionCounters {
    * Advances a counter to `to`, never backwards, and returns its value. Returns `undefined` and changes nothing if
    * maxSeq must be raised first. Throws OUT_OF_RANGE above SEQ_MAX, and INVALID_ARGUMENT for a step above ADVANCE_MAX.
    */
-  advance(slot: Slot, to: bigint): Seq | undefined {
+  advance(slot: Slot, to: bigint, ownCeiling = NO_SEQ): Seq | undefined {
     const target = this.neededForAdvance(slot, to);
     if (target === this.#curSeqAt(slot)) return target;
-    if (target > this.#maxSeq) return undefined;
-    this.#write(slot, target);
+    if (target > this.#maxSeq && target > ownCeiling) return undefined;
+    this.#write(slot, target, ownCeiling);
     return target;
   }
 
@@ -308,13 +324,15 @@ export class SectionCounters {
     return this.#high === undefined ? low : (BigInt(this.#high.get(slot)) << 32n) + low;
   }
 
-  #write(slot: Slot, seq: Seq): void {
+  #write(slot: Slot, seq: Seq, ownCeiling: Seq): void {
     this.#setDistance(slot, seq - this.#defaultSeq);
-    if (seq > this.trueMax) {
-      this.#trueMax = seq;
+    if (seq <= ownCeiling) {
+      if (seq > this.#ownMax) this.#ownMax = seq;
+    } else if (seq > this.sharedMax) {
+      this.#sharedMax = seq;
       this.hot.top = this.#distanceOf(seq);
     }
-    assert(this.#trueMax <= this.#maxSeq, 'curSeq <= maxSeq in memory <= maxSeq committed by Raft');
+    assert(this.#sharedMax <= this.#maxSeq, 'curSeq <= maxSeq in memory <= maxSeq committed by Raft');
   }
 
   /** A distance only grows, so high bits never have to be cleared. */

@@ -177,9 +177,9 @@ export class SlotWords {
 export class HotCounters extends SlotWords {
   /** The last number that take() may hand out, at most maxSeq. -1 sends every call to the slow path. */
   limit: Distance = -1;
-  /** The highest number handed out for any uid, or Infinity if that distance is not a safe integer. */
+  /** The highest number that no own ceiling covers, or Infinity if that distance is not a safe integer. */
   top: Distance;
-  /** Set when take() has moved `top` and SectionCounters has not updated trueMax yet. */
+  /** Set when take() has moved `top` and SectionCounters has not updated sharedMax yet. */
   isTopAhead = false;
   /** Number of successful take() calls. */
   takenCount = 0;

@@ -143,7 +143,7 @@ export class OwnedSections {
     for (let count = 0; count <= SECTIONS_PER_SCAN && this.#unusedScan !== undefined; count++) {
       const { done, value } = scan.allocators.next();
       if (done) [this.#unusedCount, this.#unusedScan] = [scan.sum, undefined];
-      else if (value.isOpen) scan.sum += value.maxSeq - value.trueMax;
+      else if (value.isOpen) scan.sum += value.maxSeq - value.sharedMax;
     }
     return this.#unusedCount;
   }

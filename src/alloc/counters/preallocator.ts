@@ -19,7 +19,7 @@ const RECENT_MS = 10_000;
 const PEAK_HALF_LIFE_MS = 30_000;
 
 /**
- * Decides when and how far to raise the maxSeq of one section. Pure: the caller passes the monotonic time.
+ * Decides when and how far to raise one ceiling: the maxSeq of a section, or the own ceiling of a key. Pure: the caller passes the monotonic time.
  *
  * The uids of a section share maxSeq but count independently, so only the highest counter, trueMax, uses up the window.
  */
@@ -31,6 +31,7 @@ export class Preallocator {
   /** Numbers per ms. */
   #recentRate = 0;
   #peakRate = 0;
+  #lowWater: bigint;
 
   /** `aheadMs` is how long one raise should last at the recent rate. */
   constructor(options: { readonly raiseBy: bigint; readonly aheadMs: number; readonly trueMax: Seq; readonly nowMs: number }) {
@@ -38,6 +39,7 @@ export class Preallocator {
     this.#raiseBy = options.raiseBy < RAISE_AHEAD_MAX ? options.raiseBy : RAISE_AHEAD_MAX;
     this.#sampledSeq = options.trueMax;
     this.#sampledAtMs = options.nowMs;
+    this.#lowWater = this.#lowWaterAt(0);
   }
 
   /** Updates the rates from the progress of trueMax. */
@@ -48,6 +50,7 @@ export class Preallocator {
     const weight = 1 - Math.exp(-passedMs / RECENT_MS);
     this.#recentRate += (rate - this.#recentRate) * weight;
     this.#peakRate = Math.max(rate, this.#peakRate * 0.5 ** (passedMs / PEAK_HALF_LIFE_MS));
+    this.#lowWater = this.#lowWaterAt(this.#peakRate);
     this.#sampledSeq = trueMax;
     this.#sampledAtMs = nowMs;
   }
@@ -59,9 +62,7 @@ export class Preallocator {
 
   /** A raise is due when no more than this is left of the window. At most half of the largest raise. */
   get lowWater(): bigint {
-    const least = this.#raiseBy / LOW_WATER_DIVISOR;
-    const wanted = toCount(this.#peakRate * LOW_WATER_MS);
-    return min(RAISE_AHEAD_MAX / 2n, wanted > least ? wanted : least);
+    return this.#lowWater;
   }
 
   /**
@@ -76,6 +77,10 @@ export class Preallocator {
     return to > maxSeq ? (to as Seq) : undefined;
   }
 
+  #lowWaterAt(peakRate: number): bigint {
+    return min(RAISE_AHEAD_MAX / 2n, max(toCount(peakRate * LOW_WATER_MS), this.#raiseBy / LOW_WATER_DIVISOR));
+  }
+
   /** In [raiseBy, RAISE_AHEAD_MAX] and at least twice the low water, so that raises do not follow back to back. */
   get #ahead(): bigint {
     const byRate = toCount(this.#recentRate * this.#aheadMs);
@@ -88,11 +93,11 @@ function toCount(amount: number): bigint {
   return BigInt(Math.ceil(Math.min(amount, Number(RAISE_AHEAD_MAX))));
 }
 
-function min(one: bigint, other: bigint): bigint {
+export function min(one: bigint, other: bigint): bigint {
   return one < other ? one : other;
 }
 
-function max(one: bigint, other: bigint): bigint {
+export function max(one: bigint, other: bigint): bigint {
   return one > other ? one : other;
 }
 

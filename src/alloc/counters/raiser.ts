@@ -1,10 +1,10 @@
 import type { Clock } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { optional, SeqError } from '../../base/errors.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
 import { backoffMs, type Random } from '../../base/random.js';
 import { type Span, Tracing } from '../../base/tracing.js';
 import type { UnderWay } from '../../base/under-way.js';
-import type { Seq } from '../../model/ids.js';
+import { CEILINGS_PER_SECTION_MAX } from '../../model/ceilings.js';
 import { RAISES_PER_REQUEST_MAX } from '../../rpc/limits.js';
 import type { RaiseItem, RaiseOutcome, SectionLoad, StoreCall } from '../../store/client/client.js';
 import type { AllocEvent } from '../events.js';
@@ -26,7 +26,7 @@ const SAMPLES_PER_TURN = 2_048;
 
 interface RaiseRequest {
   readonly allocator: SectionAllocator;
-  readonly to: Seq;
+  readonly item: RaiseItem;
 }
 
 interface RaiserOptions {
@@ -125,11 +125,15 @@ export class Raiser implements RaiseScheduler {
 
   #takeBatch(): RaiseRequest[] {
     const batch: RaiseRequest[] = [];
+    let ceilingCount = 0;
     for (const allocator of this.#due) {
-      if (batch.length === RAISES_PER_REQUEST_MAX) break;
+      if (batch.length === RAISES_PER_REQUEST_MAX || ceilingCount + CEILINGS_PER_SECTION_MAX >= RAISES_PER_REQUEST_MAX) break;
       this.#due.delete(allocator);
       const to = allocator.takeRaise();
-      if (to !== undefined) batch.push({ allocator, to });
+      if (to === undefined) continue;
+      const { section, epoch, raisingCeilings } = allocator;
+      ceilingCount += raisingCeilings?.length ?? 0;
+      batch.push({ allocator, item: { section, epoch, to, ...optional('ceilings', raisingCeilings) } });
     }
     return batch;
   }
@@ -139,7 +143,7 @@ export class Raiser implements RaiseScheduler {
     const sentAtMs = this.#clock.nowMs();
     this.#requestCount += 1;
     try {
-      const raises = batch.map(({ allocator: { section, epoch }, to }) => ({ section, epoch, to }));
+      const raises = batch.map(({ item }) => item);
       const outcomes = await this.#traced(batch, () => this.#options.raise(raises, { timeoutMs: REQUEST_TIMEOUT_MS, signal }));
       this.#failureCount = 0;
       this.#failures.reset();

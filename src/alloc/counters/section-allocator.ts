@@ -2,18 +2,19 @@ import { assert } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import type { UnderWay } from '../../base/under-way.js';
-import { type Epoch, type SectionId, type Seq, type Slot, toSeq } from '../../model/ids.js';
+import type { OwnCeiling } from '../../model/ceilings.js';
+import { type Epoch, type SectionId, type Seq, SEQ_MAX, type Slot, toSeq } from '../../model/ids.js';
 import { type CounterPages, type CountersView, type CurrentSeq, type SealedCounters, sealedFrom, SectionCounters } from './counters.js';
 import type { HotCounters } from './hot-counters.js';
-import { CallRate, DEFAULT_RAISE_AHEAD_MS, Preallocator } from './preallocator.js';
+import { type Need, OwnCeilings } from './own-ceilings.js';
+import { CallRate, DEFAULT_RAISE_AHEAD_MS, max, min, Preallocator } from './preallocator.js';
 
 /** Maximum number of calls waiting for one section's window. Further calls are rejected with a retry hint. */
 export const WAITERS_PER_SECTION_MAX = 2_000;
 /** Retry hint when the queue is full: a few commits. */
 const QUEUE_FULL_RETRY_AFTER_MS = 50;
 
-interface Waiter {
-  readonly needed: Seq;
+interface Waiter extends Need {
   wake(): void;
   fail(error: SeqError): void;
 }
@@ -29,6 +30,8 @@ export interface AllocatorOptions {
   readonly isKeySection?: boolean | undefined;
   readonly base: Seq;
   readonly maxSeq: Seq;
+  /** The own ceilings of a key section. */
+  readonly ceilings?: readonly OwnCeiling[] | undefined;
   readonly raiseBy: bigint;
   /** How long one raise should last at the recent rate. Defaults to DEFAULT_RAISE_AHEAD_MS. */
   readonly raiseAheadMs?: number | undefined;
@@ -36,6 +39,8 @@ export interface AllocatorOptions {
   readonly installed?: CounterPages | undefined;
   /** Whether the cluster level allows SPARSE_UID_PAGES. By default it does not. */
   readonly mayBeSparse?: (() => boolean) | undefined;
+  /** Whether the cluster level allows own ceilings. By default it does not. */
+  readonly mayHaveCeilings?: (() => boolean) | undefined;
   readonly clock: Clock;
   readonly raiser: RaiseScheduler;
 }
@@ -57,6 +62,9 @@ export class SectionAllocator {
   readonly epoch: Epoch;
   readonly #counters: SectionCounters;
   readonly #prealloc: Preallocator;
+  /** `undefined` for uids, and for keys until the cluster level allows own ceilings. */
+  #own: OwnCeilings | undefined;
+  readonly #openOwn: (() => OwnCeilings | undefined) | undefined;
   readonly #clock: Clock;
   readonly #raiser: RaiseScheduler;
   #state: 'open' | 'sealed' | 'lost' = 'open';
@@ -70,23 +78,26 @@ export class SectionAllocator {
   #waiters = NO_WAITERS;
   /** The target of the raise in flight. It is kept after an unknown outcome, because the retry must be identical. */
   #raisingTo: Seq | undefined;
+  #raisingCeilings: readonly OwnCeiling[] | undefined;
   #isInFlight = false;
   /** Set after a failed raise. No raise starts until resumeRaising(). */
   #isHeld = false;
   #isActive = false;
-  /** The next raise is due when trueMax reaches this value. */
-  #dueAt: bigint;
+  /** The next raise of maxSeq is due when sharedMax reaches this value. */
+  #dueAt = 0n;
 
   constructor(options: AllocatorOptions) {
-    const { uidCount, base, maxSeq, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection, mayBeSparse, clock } = options;
+    const { uidCount, base, maxSeq, ceilings, raiseBy, raiseAheadMs = DEFAULT_RAISE_AHEAD_MS, installed, isKeySection, mayBeSparse, clock } = options;
     this.section = options.section;
     this.epoch = options.epoch;
-    this.#counters = new SectionCounters({ uidCount, base, maxSeq, epoch: this.epoch, installed, isKeySection, mayBeSparse });
+    this.#counters = new SectionCounters({ uidCount, base, maxSeq, ceilings, epoch: this.epoch, installed, isKeySection, mayBeSparse });
     this.#prealloc = new Preallocator({ raiseBy, aheadMs: raiseAheadMs, trueMax: base, nowMs: clock.nowMs() });
     this.#callRate = new CallRate(clock.nowMs());
     this.#clock = clock;
     this.#raiser = options.raiser;
-    this.#dueAt = maxSeq - this.#prealloc.lowWater;
+    this.#openOwn = isKeySection ? ownCeilingsOpener(options, this.#counters) : undefined;
+    this.#own = this.#openOwn?.();
+    this.#setLimits();
   }
 
   /** The counters for the fast path. Their limit blocks any call that needs the slow path. */
@@ -107,8 +118,19 @@ export class SectionAllocator {
     return this.#state === 'lost';
   }
 
+  /** The shared ceiling. */
   get maxSeq(): Seq {
     return this.#counters.maxSeq;
+  }
+
+  /** The highest ceiling, shared or own. */
+  get highestCeiling(): Seq {
+    return max(this.maxSeq, this.#own?.highest ?? 0n) as Seq;
+  }
+
+  /** The highest number that no own ceiling covers. A release reports it. */
+  get sharedMax(): Seq {
+    return this.#counters.sharedMax;
   }
 
   get trueMax(): Seq {
@@ -127,8 +149,10 @@ export class SectionAllocator {
 
   /** The remaining window divided by the low water. Below 1 a raise is due, and at 0 calls must wait. */
   get headroomRatio(): number {
-    const { maxSeq, trueMax } = this.#counters;
-    return Number(maxSeq - trueMax) / Number(maxSeq - this.#dueAt || 1n);
+    const { maxSeq, sharedMax } = this.#counters;
+    const shared = this.#isCapped ? 1 : Number(maxSeq - sharedMax) / Number(maxSeq - this.#dueAt || 1n);
+    // After a takeover an own ceiling has no window until the section's first call.
+    return this.#own !== undefined && this.#isActive ? Math.min(shared, this.#own.headroomRatio) : shared;
   }
 
   get residentUidCount(): number {
@@ -150,8 +174,8 @@ export class SectionAllocator {
     if (last >= 0) return toSeq(this.#counters.defaultSeq + BigInt(last - count + 1));
     if (!this.#isActive) this.#activate();
     this.#slowCallCount += 1;
-    const first = this.#counters.next(slot, count);
-    if (this.#counters.trueMax >= this.#dueAt) this.#requestRaise();
+    const first = this.#counters.next(slot, count, this.#own?.ceilingOf(slot));
+    this.#moved(slot, first === undefined ? undefined : first + BigInt(count - 1), 0n);
     return first;
   }
 
@@ -161,15 +185,15 @@ export class SectionAllocator {
    * WAITERS_PER_SECTION_MAX calls are already waiting. Throws OUT_OF_RANGE.
    */
   waitForWindow({ slot, count, deadlineMs }: { readonly slot: Slot; readonly count: number; readonly deadlineMs: number }): Promise<void> {
-    return this.#waitFor(this.#counters.neededFor(slot, count), deadlineMs);
+    return this.#waitFor({ slot, needed: this.#counters.neededFor(slot, count) }, deadlineMs);
   }
 
   /** Waits until the window allows advance(slot, to), with the same outcomes as waitForWindow(). */
   waitForAdvance({ slot, to, deadlineMs }: { readonly slot: Slot; readonly to: bigint; readonly deadlineMs: number }): Promise<void> {
-    return this.#waitFor(this.#counters.neededForAdvance(slot, to), deadlineMs);
+    return this.#waitFor({ slot, needed: this.#counters.neededForAdvance(slot, to) }, deadlineMs);
   }
 
-  #waitFor(needed: Seq, deadlineMs: number): Promise<void> {
+  #waitFor({ slot, needed }: Need, deadlineMs: number): Promise<void> {
     assert(this.#state === 'open', 'a sealed or lost epoch never raises again');
     if (this.#waiters.size >= WAITERS_PER_SECTION_MAX) {
       const message = `${WAITERS_PER_SECTION_MAX} calls are already waiting for section ${this.section}`;
@@ -182,6 +206,7 @@ export class SectionAllocator {
         reject(new SeqError('TIMEOUT', `max_seq of section ${this.section} was not raised to ${needed} in time`, { definite: true }));
       });
       const waiter: Waiter = {
+        slot,
         needed,
         wake: () => {
           cancel();
@@ -206,13 +231,16 @@ export class SectionAllocator {
     if (this.#state !== 'open' || this.#isHeld || this.#isInFlight) return undefined;
     if (this.#raisingTo === undefined) {
       this.#measure();
-      const { trueMax, maxSeq } = this.#counters;
-      let needed = trueMax;
-      for (const waiter of this.#waiters) if (waiter.needed > needed) needed = waiter.needed;
-      this.#raisingTo = this.#prealloc.target({ trueMax, maxSeq, needed });
+      this.#raisingCeilings = this.#own?.targets(this.#waiters);
+      this.#raisingTo = this.#sharedTarget() ?? (this.#raisingCeilings && this.maxSeq);
     }
     this.#isInFlight = this.#raisingTo !== undefined;
     return this.#raisingTo;
+  }
+
+  /** The own ceilings that belong to the raise that takeRaise() has just returned. */
+  get raisingCeilings(): readonly OwnCeiling[] | undefined {
+    return this.#raisingCeilings;
   }
 
   /** Samples the rates. Returns false if there was no call since the last sample, so that sampling can stop. */
@@ -223,8 +251,8 @@ export class SectionAllocator {
     this.#sampledCallCount = callCount;
     this.#callRate.sample({ calls, nowMs: this.#clock.nowMs() });
     this.#isActive = this.#state === 'open' && calls > 0;
-    this.#setFastLimit();
-    if (this.#isActive && this.#counters.trueMax >= this.#dueAt) this.#requestRaise();
+    this.#setLimits();
+    if (this.#isActive && this.#isDue) this.#requestRaise();
     return this.#isActive;
   }
 
@@ -232,17 +260,17 @@ export class SectionAllocator {
   raised(maxSeq: Seq): void {
     this.#raisingTo = undefined;
     this.#isInFlight = false;
-    this.learnMaxSeq(maxSeq);
+    this.learnMaxSeq(maxSeq, this.#raisingCeilings);
   }
 
   /** Applies a committed maxSeq from a table or a raise. A sealed or lost allocator ignores it. */
-  learnMaxSeq(maxSeq: Seq): void {
+  learnMaxSeq(maxSeq: Seq, ceilings?: readonly OwnCeiling[]): void {
     if (this.#state !== 'open') return;
     this.#counters.raiseTo(maxSeq);
-    this.#dueAt = this.#counters.maxSeq - this.#prealloc.lowWater;
-    this.#setFastLimit();
+    this.#own?.raised(ceilings);
+    this.#setLimits();
     for (const waiter of this.#waiters) {
-      if (waiter.needed > this.#counters.maxSeq) continue;
+      if (waiter.needed > max(this.maxSeq, this.#own?.ceilingOf(waiter.slot) ?? 0n)) continue;
       this.#waiters.delete(waiter);
       waiter.wake();
     }
@@ -258,6 +286,7 @@ export class SectionAllocator {
   /** Records a refusal by the store. If a (definite) `error` is given, the waiting calls fail with it. */
   raiseRefused(error: SeqError | undefined): void {
     this.#raisingTo = undefined;
+    this.#raisingCeilings = undefined;
     this.#isInFlight = false;
     this.#isHeld = true;
     if (error === undefined) return;
@@ -269,7 +298,7 @@ export class SectionAllocator {
   /** Retries a failed raise if it is still needed. */
   resumeRaising(): void {
     this.#isHeld = false;
-    const isWanted = this.#raisingTo !== undefined || this.#waiters.size > 0 || this.#counters.trueMax >= this.#dueAt;
+    const isWanted = this.#raisingTo !== undefined || this.#waiters.size > 0 || this.#isDue;
     if (this.#state === 'open' && isWanted) this.#raiser.due(this);
   }
 
@@ -313,10 +342,10 @@ export class SectionAllocator {
     assert(this.#state === 'open', 'a sealed or lost epoch never serves again');
     if (!this.#isActive) this.#activate();
     this.#slowCallCount += 1;
-    const before = this.#counters.trueMax;
-    const seq = this.#counters.advance(slot, to);
-    this.#prealloc.excludeAdvance(this.#counters.trueMax - before);
-    if (this.#counters.trueMax >= this.#dueAt) this.#requestRaise();
+    const [sharedBefore, before] = [this.sharedMax, this.current(slot).seq];
+    const seq = this.#counters.advance(slot, to, this.#own?.ceilingOf(slot));
+    this.#prealloc.excludeAdvance(this.sharedMax - sharedBefore);
+    this.#moved(slot, seq, (seq ?? before) - before);
     return seq;
   }
 
@@ -334,14 +363,46 @@ export class SectionAllocator {
   }
 
   #measure(): void {
-    this.#prealloc.sample({ trueMax: this.#counters.trueMax, nowMs: this.#clock.nowMs() });
-    this.#dueAt = this.#counters.maxSeq - this.#prealloc.lowWater;
-    this.#setFastLimit();
+    const nowMs = this.#clock.nowMs();
+    this.#prealloc.sample({ trueMax: this.sharedMax, nowMs });
+    this.#own ??= this.#openOwn?.();
+    this.#own?.sample(nowMs);
+    this.#setLimits();
   }
 
-  /** Call after the state, maxSeq or #dueAt changes. The number that makes a raise due must take the slow path. */
-  #setFastLimit(): void {
-    this.hot.limit = this.#state === 'open' && this.#isActive ? this.#counters.limitUpTo(this.#dueAt - 1n) : -1;
+  /** Call after the state, maxSeq, the low water or the cap changes. The number that makes a raise due must take the slow path. */
+  #setLimits(): void {
+    this.#dueAt = this.#isCapped ? SEQ_MAX + 1n : this.maxSeq - this.#prealloc.lowWater;
+    const slowFrom = this.#own === undefined ? this.#dueAt : min(this.#dueAt, this.#own.line);
+    this.hot.limit = this.#state === 'open' && this.#isActive ? this.#counters.limitUpTo(slowFrom - 1n) : -1;
+  }
+
+  /** Whether maxSeq may rise no further for now, so that the counters near it need their own ceilings. */
+  get #isCapped(): boolean {
+    return this.#own !== undefined && this.maxSeq >= this.#own.cap;
+  }
+
+  get #isDue(): boolean {
+    return this.sharedMax >= this.#dueAt || this.#own?.isDue === true;
+  }
+
+  /** Requests a raise if a call on the slow path made one due. `seq` is `undefined` if the call must wait. */
+  #moved(slot: Slot, seq: bigint | undefined, skipped: bigint): void {
+    const cap = this.#own?.cap;
+    const isOwnDue = seq !== undefined && this.#own?.moved(slot, seq, skipped);
+    if (cap !== this.#own?.cap) this.#setLimits();
+    if (isOwnDue || this.sharedMax >= this.#dueAt) this.#requestRaise();
+  }
+
+  /** Returns the maxSeq to request, or `undefined` if it needs no raise. */
+  #sharedTarget(): Seq | undefined {
+    if (this.#isCapped) return undefined;
+    const { sharedMax, maxSeq } = this.#counters;
+    const cap = this.#own?.cap ?? SEQ_MAX;
+    let needed = sharedMax;
+    for (const waiter of this.#waiters) if (waiter.needed > needed && waiter.needed <= cap) needed = waiter.needed;
+    const target = this.#prealloc.target({ trueMax: sharedMax, maxSeq, needed });
+    return target === undefined ? undefined : (min(target, cap) as Seq);
   }
 
   #requestRaise(): void {
@@ -350,9 +411,15 @@ export class SectionAllocator {
 
   #end(state: 'sealed' | 'lost'): void {
     this.#state = state;
-    this.#setFastLimit();
+    this.#setLimits();
     const waiters = this.#waiters;
     this.#waiters = NO_WAITERS;
     for (const waiter of waiters) waiter.wake();
   }
+}
+
+/** The returned function gives `undefined` while the cluster level allows no own ceilings. */
+function ownCeilingsOpener(options: AllocatorOptions, counters: SectionCounters): () => OwnCeilings | undefined {
+  const { ceilings, raiseBy, raiseAheadMs: aheadMs = DEFAULT_RAISE_AHEAD_MS, mayHaveCeilings, clock } = options;
+  return () => (ceilings !== undefined || mayHaveCeilings?.() ? new OwnCeilings({ counters, ceilings, raiseBy, aheadMs, clock }) : undefined);
 }

@@ -4,6 +4,7 @@ import type { SeqError } from '../../base/errors.js';
 import { EventThrottle, type Observer } from '../../base/observer.js';
 import type { Random } from '../../base/random.js';
 import { FairQueue } from '../../base/scheduler.js';
+import { highestOf } from '../../model/ceilings.js';
 import { type AllocId, type Epoch, type SectionId, toSectionId } from '../../model/ids.js';
 import type { WindowRange } from '../../model/window.js';
 import type { Assignment } from '../../store/client/client.js';
@@ -211,7 +212,7 @@ export class HandoffCoordinator {
   }
 
   /** Opens the section, with or without counters, unless they are still being fetched. */
-  #install(section: SectionId, { epoch, base, handoff }: WindowRange, sinceMs: number): 'opened' | 'pending' {
+  #install(section: SectionId, { epoch, base, ceilings, handoff }: WindowRange, sinceMs: number): 'opened' | 'pending' {
     assert(handoff !== undefined, 'an awaited section has a handoff');
     const { clock, sections, observe, id } = this.#options;
     const own = this.sender.take(section, handoff.epoch);
@@ -219,8 +220,8 @@ export class HandoffCoordinator {
     const ours = own?.digest === handoff.digest ? own : undefined;
     const found = handoff.from === id ? ours : this.#receiver.take(section, handoff);
     if (found === 'pending') return found;
-    // The digest does not cover trueMax, and numbers above `base` belong to this epoch.
-    const counters = found !== undefined && found.trueMax <= base ? found : undefined;
+    // The digest does not cover trueMax, and numbers above `base` and the own ceilings belong to this epoch.
+    const counters = found !== undefined && found.trueMax <= highestOf(base, ceilings) ? found : undefined;
     sections.install(section, epoch, counters);
     const allocator = sections.at(section);
     if (allocator !== undefined && counters?.holds !== undefined) this.#options.installHolds?.(allocator, counters.holds);

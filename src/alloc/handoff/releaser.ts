@@ -143,7 +143,7 @@ export class Releaser {
 /** Merges neighbouring sections into one range if their releases are equal and they hand off no counters. */
 export function toRanges(sealed: readonly SectionAllocator[], isPastGrant?: ReleaserOptions['isPastGrant']): ReleasedRun[] {
   const ranges: ReleasedRun[] = [];
-  for (const { section, epoch, trueMax, digest, residentUidCount } of [...sealed].sort((one, other) => one.section - other.section)) {
+  for (const { section, epoch, sharedMax: trueMax, digest, residentUidCount } of [...sealed].sort((one, other) => one.section - other.section)) {
     const bounds = { firstSection: section, sectionCount: 1 };
     // A missing digest proves nothing, because counters may be withheld.
     const isQuiet = residentUidCount === 0 && isPastGrant?.(bounds);

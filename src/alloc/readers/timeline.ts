@@ -50,10 +50,10 @@ export class Timeline {
       for (const ended of this.#waits) ended.waitMs = Math.min(ended.waitMs, this.#stableAfterMs);
     this.#waitedTimeoutMs = writeTimeoutMsOf(terms);
     const { removed, added } = diffWindows(this.#windows, windows);
-    // A base of 0 proves that no earlier owner handed out a number, and a quiet release that all of theirs are stable.
+    // A base of 0 without own ceilings proves that no earlier owner handed out a number, and a quiet release that all of theirs are stable.
     const ranges = newlyGranted(
       removed,
-      added.filter(({ base, isQuiet }) => base > 0n && isQuiet !== true),
+      added.filter(({ base, ceilings, isQuiet }) => (base > 0n || ceilings !== undefined) && isQuiet !== true),
     );
     this.#windows = windows;
     if (ranges.length === 0) return;

@@ -1,8 +1,17 @@
 import { optional } from '../../base/errors.js';
 import { type Alarm, type ActiveAlarms, parseAlarmKind } from '../../model/alarms.js';
+import type { OwnCeiling } from '../../model/ceilings.js';
 import { checkGeometry, type Geometry, sectionCountOf, SECTIONS_MAX } from '../../model/geometry.js';
-import { type Epoch, parseAllocId, parseIncarnation, type SectionId, type Seq, SEQ_MAX, toEpoch, toSectionId } from '../../model/ids.js';
-import { checkKeySlots, KEY_SECTIONS_MAX, keySectionCountOf, type KeySlots, type SectionLayout, totalSectionCountOf } from '../../model/keys.js';
+import { type Epoch, parseAllocId, parseIncarnation, type SectionId, type Seq, SEQ_MAX, type Slot, toEpoch, toSectionId } from '../../model/ids.js';
+import {
+  checkKeySlots,
+  KEY_SECTIONS_MAX,
+  keySectionCountOf,
+  keySlotCountOf,
+  type KeySlots,
+  type SectionLayout,
+  totalSectionCountOf,
+} from '../../model/keys.js';
 import { checkLeaseTerms, DEFAULT_LEASE_TERMS, type LeaseTerms, waitMsOf } from '../../model/lease.js';
 import { parsePolicy, type Policy } from '../../model/policy.js';
 import type { ChangedRange, RoutingDelta } from '../../model/routing-delta.js';
@@ -340,6 +349,7 @@ export function windowToWire(range: WindowRange): store.WindowRun {
     epoch: BigInt(range.epoch),
     base: range.base,
     maxSeq: range.maxSeq,
+    ceilings: ceilingsToWire(range.ceilings),
     leaving: range.leaving,
     nextAllocId: range.next ?? '',
     isQuiet: range.isQuiet,
@@ -358,17 +368,30 @@ export function windowFromWire(wire: store.WindowRun, layout: SectionLayout): Wi
   const base = seqFromWire(wire.base);
   const maxSeq = seqFromWire(wire.maxSeq);
   if (base > maxSeq) throw protocolError(`a window with base ${base} above max_seq ${maxSeq}`);
+  const ceilings = ceilingsFromWire(wire.ceilings);
+  if (ceilings !== undefined && (sectionCount > 1 || ceilings.some(({ slot }) => slot >= keySlotCountOf(layout, firstSection))))
+    throw protocolError(`own ceilings that are not within one key section, in the window of sections ${firstSection}+${sectionCount}`);
   return {
     firstSection,
     sectionCount,
     epoch: epochFromWire(wire.epoch),
     base,
     maxSeq,
+    ...optional('ceilings', ceilings),
     leaving: wire.leaving,
     ...optional('next', wire.nextAllocId === '' ? undefined : parseAllocId(wire.nextAllocId)),
     ...optional('isQuiet', wire.isQuiet),
     ...optional('handoff', wire.handoff && handoffFromWire(wire.handoff)),
   };
+}
+
+export function ceilingsToWire(ceilings: readonly OwnCeiling[] = []): common.OwnCeiling[] {
+  return [...ceilings];
+}
+
+/** Returns `undefined` for an empty list. The caller checks that the slots lie within their section. */
+export function ceilingsFromWire(wire: readonly common.OwnCeiling[]): readonly OwnCeiling[] | undefined {
+  return wire.length === 0 ? undefined : wire.map(({ slot, ceiling }) => ({ slot: slot as Slot, ceiling: seqFromWire(ceiling) }));
 }
 
 function handoffFromWire(wire: store.Handoff): NonNullable<WindowRange['handoff']> {

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError, show } from '../../base/errors.js';
+import { highestOf } from '../../model/ceilings.js';
 import { KEYS_LEVEL, LOWERING_LEVEL } from '../../model/cluster-level.js';
 import { sectionCountOf } from '../../model/geometry.js';
 import { parseAllocId, toSectionId } from '../../model/ids.js';
@@ -366,19 +367,22 @@ function isAlike(one: Section | undefined, other: Section | undefined): boolean 
       one?.epoch === other?.epoch &&
       one?.base === other?.base &&
       one?.maxSeq === other?.maxSeq &&
+      (one?.ceilings ?? other?.ceilings) === undefined &&
       one?.next?.incarnation === other?.next?.incarnation &&
       one?.isPinned === other?.isPinned)
   );
 }
 
-function viewOf({ owner, epoch, base, maxSeq, next, isPinned }: Section, firstSection: number, sectionCount: number): wire.SectionView {
+/** Released tools take `base` and `maxSeq` as bounds of all counters, so both include the own ceilings. */
+function viewOf({ owner, epoch, base, maxSeq, ceilings, next, isPinned }: Section, firstSection: number, sectionCount: number): wire.SectionView {
   return {
     firstSection,
     sectionCount,
     allocId: owner?.allocId ?? '',
     epoch: BigInt(epoch),
-    base,
-    maxSeq,
+    base: highestOf(base, ceilings),
+    maxSeq: highestOf(maxSeq, ceilings),
+    ceilings: ceilings && { sharedBase: base, sharedMaxSeq: maxSeq, own: [...ceilings] },
     nextAllocId: next?.allocId ?? '',
     isPinned,
   };

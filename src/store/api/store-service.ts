@@ -2,6 +2,7 @@ import { unreachable } from '../../base/assert.js';
 import type { Clock } from '../../base/clock.js';
 import { optional, SeqError } from '../../base/errors.js';
 import { splitAddress } from '../../model/address.js';
+import { CEILINGS_LEVEL } from '../../model/ceilings.js';
 import { QUIET_LEVEL } from '../../model/cluster-level.js';
 import { isSameCluster } from '../../model/identity.js';
 import { type Incarnation, parseName, toSectionId } from '../../model/ids.js';
@@ -56,6 +57,7 @@ import { errorToDetail } from '../../rpc/status.js';
 import type { LeaseAuthority } from '../arbiter-port.js';
 import type { SectionLoad } from '../client/types.js';
 import type { StoreNode } from '../node.js';
+import { raiseFromWire } from '../state/command-codec.js';
 import type { Caller } from '../state/command.js';
 import { refusalError, refuseSuperseded } from '../state/result.js';
 import type { RaiseOutcome, Result } from '../state/state-machine.js';
@@ -128,9 +130,11 @@ export function assignmentOf({ state }: Pick<StoreNode, 'state'>, caller: Caller
   const [table, sets] = [state.table(), state.cluster?.sets];
   if (table === undefined || sets === undefined) return undefined;
   const { windows, page } = query === undefined ? { windows: state.windowsOf(caller), page: undefined } : changedWindowsOf(state, caller, query);
+  // An older AllocSvr would ignore own ceilings and start those keys at `base` (allocation rule 41).
+  const understood = (query?.knownLevel ?? 0) >= CEILINGS_LEVEL ? windows : windows.filter(({ ceilings }) => ceilings === undefined);
   return {
     routing: tableToWire(table),
-    windows: windows.map(windowToWire),
+    windows: understood.map(windowToWire),
     page,
     incoming: state.incomingOf(caller).map(incomingToWire),
     sets: sets.version === 0 ? undefined : setMapToWire(sets),
@@ -197,12 +201,12 @@ async function renew(node: StoreNode, authority: LeaseAuthority, request: RenewR
 async function raise(node: StoreNode, request: RaiseRequest): Promise<RaiseResponse> {
   const caller = callerFromWire(request);
   atMost(RAISES_PER_REQUEST_MAX, request.raises.length, 'raises');
-  const raises = request.raises.map(({ section, epoch, to }) => ({
-    section: toSectionId(section),
-    epoch: epochFromWire(epoch),
-    to: seqFromWire(to),
-  }));
+  const ceilingCount = request.raises.reduce((sum, { ceilings }) => sum + ceilings.length, 0);
+  atMost(RAISES_PER_REQUEST_MAX, ceilingCount, 'own ceilings');
+  const raises = request.raises.map(raiseFromWire);
   await confirmCurrent(node, caller);
+  // An older store would apply the entry without them.
+  if (ceilingCount > 0) node.level.requireLevel(CEILINGS_LEVEL, 'an own ceiling');
   const { result } = await node.propose({ type: 'raise', ...caller, raises });
   throwRefusal(result);
   return { outcomes: result.type === 'raises' ? result.outcomes.map(outcomeToWire) : [] };

@@ -73,6 +73,6 @@ export class Watchers {
     }
     watcher.seen = version;
     stream.write({ assignment: this.#assignmentOf(watcher.caller, watcher.query) });
-    watcher.query &&= { since: versionToWire(version), firstBlock: 0 };
+    watcher.query &&= { ...watcher.query, since: versionToWire(version), firstBlock: 0 };
   }
 }

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
+import { NEWEST_LEVEL } from '../../model/cluster-level.js';
 import { totalSectionCountOf } from '../../model/keys.js';
 import { isNewer, isSame, type Version } from '../../model/version.js';
 import type { WindowRange } from '../../model/window.js';
@@ -115,7 +116,7 @@ function versionOf({ routing }: wire.Assignment): Version {
 }
 
 function queryOf(since: Version | undefined, firstBlock: number): wire.WindowQuery {
-  return { since: since && versionToWire(since), firstBlock };
+  return { since: since && versionToWire(since), firstBlock, knownLevel: NEWEST_LEVEL };
 }
 
 /** Throws PROTOCOL unless the blocks lie within the set and each window lies within one of them. */

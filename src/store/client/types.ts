@@ -6,6 +6,7 @@ import type { RoutingTable } from '../../model/routing.js';
 import { NO_SETS, type SetMap } from '../../model/sets.js';
 import type { IncomingRange, WindowRange } from '../../model/window.js';
 import {
+  ceilingsToWire,
   digestToWire,
   geometryFromWire,
   incomingFromWire,
@@ -93,7 +94,7 @@ export function assignmentFromWire(assignment: wire.Assignment | undefined): Ass
 }
 
 export function raisesToWire(raises: readonly RaiseItem[]): wire.Raise[] {
-  return raises.map(({ section, epoch, to }) => ({ section, epoch: BigInt(epoch), to }));
+  return raises.map(({ section, epoch, to, ceilings }) => ({ section, epoch: BigInt(epoch), to, ceilings: ceilingsToWire(ceilings) }));
 }
 
 /** Throws PROTOCOL unless there is one outcome for each of the `askedCount` raises. */

@@ -4,6 +4,8 @@ import { basename, dirname, join } from 'node:path';
 import { hasCode, SeqError } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { requireKnownLevel } from '../../model/cluster-level.js';
+import { highestOf } from '../../model/ceilings.js';
+import { NO_SEQ } from '../../model/ids.js';
 import { totalSectionCountOf } from '../../model/keys.js';
 import { SNAPSHOT_BYTES_MAX } from '../peer/snapshot-receiver.js';
 import { Replica } from '../state/replica.js';
@@ -42,7 +44,7 @@ export interface SnapshotCounts {
   readonly sectionsUsed: number;
   readonly allocs: number;
   readonly members: readonly string[];
-  /** The highest maxSeq of any section. */
+  /** The highest ceiling of any section, shared or own. */
   readonly maxSeq: bigint;
   readonly raiseBy: bigint;
 }
@@ -107,7 +109,7 @@ export function countsOf(state: StoreState): SnapshotCounts {
     sectionsUsed: used.length,
     allocs: state.allocs.length,
     members: state.members.map(({ name }) => name),
-    maxSeq: used.reduce((most: bigint, { maxSeq }) => (maxSeq > most ? maxSeq : most), 0n),
+    maxSeq: used.reduce((most, { maxSeq, ceilings }) => highestOf(maxSeq > most ? maxSeq : most, ceilings), NO_SEQ),
     raiseBy: state.cluster?.raiseBy ?? 0n,
   };
 }

@@ -1,25 +1,26 @@
-import { type Imports, NO_IMPORTS } from '../state/imports.js';
+import { ceilingOf, type Ceilings, slotsOf } from '../../model/ceilings.js';
+import { ceilingIdOf, importedInto, type Imports, NO_IMPORTS, spansOf } from '../state/imports.js';
 
 /** One raise covers about a minute of a section's traffic, so a shorter interval would measure only spikes. */
 export const SAMPLE_EVERY_MS = 60_000;
 
 /** The peak rate at which a node has seen numbers being used. */
 export interface Growth {
-  /** The growth of maxSeq in the busiest section during its busiest minute, without recorded imports. */
+  /** The growth of the busiest ceiling, shared or own, during its busiest minute, without recorded imports. */
   readonly maxSeqPerSecond: number;
   /** The length of the observation. */
   readonly observedMs: number;
 }
 
 interface Sample {
-  readonly sections: readonly { readonly maxSeq: bigint }[];
-  /** By section, how much of that maxSeq comes from imports. It grows when an import is recorded after the sample. */
-  readonly imported: Map<number, bigint>;
+  readonly sections: readonly Ceilings[];
+  /** How much of each ceiling comes from imports. It grows when an import is recorded after the sample. */
+  readonly imported: Map<number, { readonly amount: bigint }>;
   readonly atMs: number;
 }
 
 /**
- * Tracks the fastest growth of any section. The rate is stored in each backup, so that a restore can estimate how many
+ * Tracks the fastest growth of any ceiling. The rate is stored in each backup, so that a restore can estimate how many
  * numbers were issued after it. An import is recorded just after its growth, so an interval is final only when the next
  * one ends.
  */
@@ -54,12 +55,13 @@ export class GrowthMeter {
   }
 }
 
-/** Counts only the imported numbers at or below the sampled maxSeq. */
+/** Counts only the imported numbers at or below the sampled ceiling. */
 function noteImports({ sections, imported }: Sample, imports: Imports): void {
-  for (const [at, { amount, upTo }] of imports) {
-    const maxSeq = sections[at]?.maxSeq ?? 0n;
-    const below = upTo > maxSeq ? amount - (upTo - maxSeq) : amount;
-    if (below > (imported.get(at) ?? 0n)) imported.set(at, below);
+  for (const { section: at, slot, from, to } of spansOf(imports)) {
+    const [section, id] = [sections[at], ceilingIdOf(at, slot)];
+    const ceiling = section === undefined ? 0n : ceilingOf(section, slot);
+    const amount = (to > ceiling ? ceiling : to) - from;
+    if (amount > (imported.get(id)?.amount ?? 0n)) imported.set(id, { amount });
   }
 }
 
@@ -69,8 +71,12 @@ function largestGrowth(start: Sample, end: Sample): number {
     const before = start.sections[at];
     // New key sections have no earlier sample, and a release may lower maxSeq.
     if (before === undefined || before === section) continue;
-    const grown = section.maxSeq - before.maxSeq - ((end.imported.get(at) ?? 0n) - (start.imported.get(at) ?? 0n));
-    if (grown > most) most = grown;
+    // Each ceiling counts by itself, because an idle one above it would hide its growth.
+    for (const slot of slotsOf(section)) {
+      const imported = importedInto(end.imported, at, slot) - importedInto(start.imported, at, slot);
+      const grown = ceilingOf(section, slot) - ceilingOf(before, slot) - imported;
+      if (grown > most) most = grown;
+    }
   }
   return Number(most);
 }

@@ -1,10 +1,11 @@
 import { optional, SeqError } from '../../base/errors.js';
+import { ceilingOf, slotsOf } from '../../model/ceilings.js';
 import { NEWEST_LEVEL } from '../../model/cluster-level.js';
-import { type Incarnation, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
+import { type Incarnation, type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
 import { LINEAGE_MAX, NO_SETS, SEEDS_MAX, type SetMap } from '../../model/sets.js';
 import { RAISE_AHEAD_MAX } from '../../model/window.js';
 import type { Member } from '../state/command.js';
-import { type ImportedSpan, withSpans } from '../state/imports.js';
+import { type ImportedSpan, importedInto, withSpans } from '../state/imports.js';
 import { AUDIT_MAX, type Cluster, type Section, type StoreState } from '../state/state.js';
 import { isJoiningMember } from '../storage/data-dir.js';
 import type { Growth } from './growth.js';
@@ -23,9 +24,9 @@ const NO_INCARNATION = '0'.repeat(32) as Incarnation;
 interface RestartOptions {
   /** Must exceed the old generation, so that clients move to the new cluster and never back. */
   readonly generation: number;
-  /** Added to every maxSeq. It must exceed what the lost entries can have granted. */
+  /** Added to every ceiling. It must exceed what the lost entries can have granted. */
   readonly bump: bigint;
-  /** Each section also rises by this percentage of what was imported into it. See BumpEstimate. */
+  /** Each ceiling also rises by this percentage of what was imported into it. See BumpEstimate. */
   readonly importedPercent?: number | undefined;
 }
 
@@ -48,7 +49,7 @@ export interface Restoration extends RestartOptions {
 /** The facts from which the bump of a restore is estimated. */
 export interface BumpInput {
   readonly raiseBy: bigint;
-  /** The highest maxSeq of any section in the snapshot, without recorded imports (`highestTraffic`). */
+  /** The highest ceiling in the snapshot, without recorded imports (`highestTraffic`). */
   readonly maxSeq: bigint;
   /** The Unix time in seconds of the bootstrap, or of the last recovery or restore. */
   readonly generation: number;
@@ -177,9 +178,12 @@ export function safeBump({ raiseBy, maxSeq, generation, takenAtMs, growth, nowMs
   return { ageMs, ...rates, safetyFactor: SAFETY_FACTOR, byRate, least, bump: largest(byRate, least), importedPercent };
 }
 
-/** The highest maxSeq of any section, without the growth that is known to come from imports. */
+/** The highest ceiling, shared or own, without the growth that is known to come from imports. */
 export function highestTraffic({ sections, imports }: StoreState): bigint {
-  return sections.reduce((most: bigint, { maxSeq }, at) => largest(most, maxSeq - (imports.get(at)?.amount ?? 0n)), 0n);
+  let most = 0n;
+  for (const [at, section] of sections.entries())
+    for (const slot of slotsOf(section)) most = largest(most, ceilingOf(section, slot) - importedInto(imports, at, slot));
+  return most;
 }
 
 function requireCluster({ cluster }: StoreState, { generation }: RestartOptions): Cluster {
@@ -196,11 +200,16 @@ function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions
   // Sections that shared a value also share the bumped value.
   const known = new Map<Section, Section>();
   for (const [number, section] of state.sections.entries()) {
-    const lifted = known.get(section) ?? liftedFrom(section, { bump, number });
-    known.set(section, lifted);
-    const extra = ((state.imports.get(number)?.amount ?? 0n) * BigInt(importedPercent)) / 100n;
-    state.setSection(number, extra === 0n ? lifted : liftedFrom(section, { bump: bump + extra, number }));
-    if (extra > 0n) spans.push({ section: number, from: lifted.maxSeq, to: lifted.maxSeq + extra });
+    const extraOf = (slot?: number): bigint => (importedInto(state.imports, number, slot) * BigInt(importedPercent)) / 100n;
+    const isPlain = extraOf() === 0n;
+    const lifted = (isPlain ? known.get(section) : undefined) ?? liftedFrom(section, number, (slot) => bump + extraOf(slot));
+    if (isPlain) known.set(section, lifted);
+    state.setSection(number, lifted);
+    for (const slot of slotsOf(lifted)) {
+      // An own ceiling inherits the span of the shared one.
+      const extra = slot === undefined ? extraOf() : extraOf(slot) - extraOf();
+      if (extra > 0n) spans.push({ section: number, slot, from: ceilingOf(lifted, slot) - extra, to: ceilingOf(lifted, slot) });
+    }
   }
   state.setImports(withSpans(state.imports, spans, state.sections));
   for (const alloc of state.allocs) {
@@ -210,13 +219,21 @@ function retire(state: StoreState, { bump, importedPercent = 0 }: RestartOptions
   return state.sections.length;
 }
 
-function liftedFrom(section: Section, { bump, number }: { readonly bump: bigint; readonly number: number }): Section {
-  const { epoch, maxSeq, isPinned } = section;
-  const lifted = maxSeq + bump;
-  if (lifted > SEQ_MAX) throw new SeqError('OUT_OF_RANGE', `section ${number} is at ${maxSeq}: with ${bump} more it would pass ${SEQ_MAX}`);
-  // No earlier epoch issued a number above this base.
-  const base = toSeq(lifted);
-  return { owner: undefined, epoch: toEpoch(epoch + 1), base, maxSeq: base, next: undefined, handoff: undefined, isPinned };
+/** Lifts every ceiling, because any key may have become busy since the snapshot (allocation rule 42). */
+function liftedFrom(section: Section, number: number, bumpOf: (slot?: number) => bigint): Section {
+  const { epoch, isPinned } = section;
+  const lift = (slot?: number): Seq => {
+    const [ceiling, bump] = [ceilingOf(section, slot), bumpOf(slot)];
+    if (ceiling + bump <= SEQ_MAX) return toSeq(ceiling + bump);
+    throw new SeqError('OUT_OF_RANGE', `section ${number} is at ${ceiling}: with ${bump} more it would pass ${SEQ_MAX}`);
+  };
+  // No earlier epoch issued a number above this base, except under an own ceiling.
+  const base = lift();
+  const own = optional(
+    'ceilings',
+    section.ceilings?.map(({ slot }) => ({ slot, ceiling: lift(slot) })),
+  );
+  return { owner: undefined, epoch: toEpoch(epoch + 1), base, maxSeq: base, ...own, next: undefined, handoff: undefined, isPinned };
 }
 
 function setInitialMembers(state: StoreState, members: readonly Member[]): void {

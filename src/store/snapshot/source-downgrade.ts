@@ -1,11 +1,13 @@
+import { highestOf } from '../../model/ceilings.js';
 import { KEYS_LEVEL } from '../../model/cluster-level.js';
 import { setMapToWire } from '../../rpc/codec/model.js';
 import type { SetMap } from '../../rpc/gen/seqsvr/v1/common.js';
 import { ClusterRecord, LevelRecord, StateSnapshot } from '../../rpc/gen/seqsvr/v1/log.js';
-import { type Cluster, LEVEL_KEY } from '../state/state.js';
+import { encodeBlock } from '../state/records.js';
+import { BLOCK_PREFIX, LEVEL_KEY, type Section, type Cluster, type StoreState } from '../state/state.js';
 
 /** The kinds of record that both releases read as they are. */
-const UNCHANGED_KINDS = new Set(['alloc', 'member', 'removed', 'audit', 'block', 'hash']);
+const UNCHANGED_KINDS = new Set(['alloc', 'member', 'removed', 'audit', 'hash']);
 
 /**
  * Rewrites the snapshot `data` of `state` for seqctl 0.1.0 or 0.2.0, which reject a state that has anything unknown in
@@ -16,7 +18,7 @@ const UNCHANGED_KINDS = new Set(['alloc', 'member', 'removed', 'audit', 'block',
  */
 export function downgradeSnapshot(
   data: Uint8Array,
-  state: { readonly cluster: Cluster; readonly lineage: readonly string[] },
+  state: { readonly cluster: Cluster } & Pick<StoreState, 'lineage' | 'block'>,
 ): { readonly data: Uint8Array; readonly level: number } {
   const { keySlots, writeTimeoutMs, sets: map } = state.cluster;
   const level = keySlots === undefined && writeTimeoutMs === undefined && state.lineage.length === 0 ? 0 : KEYS_LEVEL;
@@ -25,10 +27,22 @@ export function downgradeSnapshot(
   const records = StateSnapshot.decode(data).records.flatMap(({ key, value }) => {
     if (key === LEVEL_KEY) return level === 0 ? [] : [{ key, value: Buffer.from(LevelRecord.encode({ level }).finish()) }];
     if (key === 'cluster') return [{ key, value: downgradeCluster(value, sets) }];
+    if (key.startsWith(BLOCK_PREFIX)) return [{ key, value: downgradeBlock(state.block(Number(key.slice(BLOCK_PREFIX.length)))) }];
     const isKept = key === 'lineage' ? state.lineage.length > 0 : UNCHANGED_KINDS.has(key.split('/')[0] ?? '');
     return isKept ? [{ key, value }] : [];
   });
   return { data: StateSnapshot.encode({ records }).finish(), level };
+}
+
+/** Keeps only the fields that 0.2.0 knows, and folds all own ceilings into maxSeq. */
+function downgradeBlock(sections: readonly Section[]): Buffer {
+  // Equal neighbours stay one object, which is encoded once.
+  const known = new Map<Section, Section>();
+  for (const section of new Set(sections)) {
+    const { owner, epoch, base, maxSeq, ceilings, next, handoff, isPinned } = section;
+    known.set(section, { owner, epoch, base, maxSeq: highestOf(maxSeq, ceilings), next, handoff, isPinned });
+  }
+  return Buffer.from(encodeBlock(sections.map((section) => known.get(section) ?? section)));
 }
 
 /** Keeps only the fields that 0.2.0 knows. */

@@ -93,10 +93,14 @@ export class SnapshotSource {
   /** Called after leadership is confirmed, so the snapshot contains everything committed before the request. */
   #begin(reader: Reader): void {
     if (reader.isClosed) return;
-    const { cluster, level, lineage } = this.#node.state;
+    const { state } = this.#node;
+    const { cluster, level, lineage } = state;
     if (cluster === undefined) return this.#abort(reader, new SeqError('UNAVAILABLE', 'the cluster is not initialised yet', { definite: true }));
     const whole = { ...this.#node.copyState(), level };
-    const copy = reader.knownLevel === undefined ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage }) } : whole;
+    const copy =
+      reader.knownLevel === undefined
+        ? { ...whole, ...downgradeSnapshot(whole.data, { cluster, lineage, block: (number) => state.block(number) }) }
+        : whole;
     const takenAtMs = this.#clock.wallMs();
     reader.onSent = () => this.#observe({ type: 'backupSent', index: copy.index, totalBytes: copy.data.length, takenAtMs });
     reader.cancel = sha256Of(copy.data, this.#clock, (sha256) => {

@@ -4,6 +4,8 @@ import { requireKnownLevel } from '../../model/cluster-level.js';
 import { parseAllocId, toSectionId } from '../../model/ids.js';
 import {
   callerFromWire,
+  ceilingsFromWire,
+  ceilingsToWire,
   digestFromWire,
   digestToWire,
   epochFromWire,
@@ -24,8 +26,8 @@ import {
   writeTimeoutFromWire,
 } from '../../rpc/codec/model.js';
 import { Command as CommandMessage } from '../../rpc/gen/seqsvr/v1/log.js';
-import type { ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.js';
-import type { Command, Member, AuditInfo, ReleasedRange } from './command.js';
+import type { Raise as WireRaise, ReleasedRun as WireReleasedRange } from '../../rpc/gen/seqsvr/v1/store.js';
+import type { Command, Member, AuditInfo, RaiseItem, ReleasedRange } from './command.js';
 
 export function encodeCommand(command: Command): Uint8Array {
   return CommandMessage.encode({ command: toWire(command) }).finish();
@@ -76,10 +78,7 @@ function toWire(command: Command): Wire {
       return { $case: 'planMove', value: decisionToWire(command) };
     case 'raise': {
       const { allocId, incarnation, raises } = command;
-      return {
-        $case: 'raise',
-        value: { allocId, incarnation, raises: raises.map(({ section, epoch, to }) => ({ section, epoch: BigInt(epoch), to })) },
-      };
+      return { $case: 'raise', value: { allocId, incarnation, raises: raises.map(raiseToWire) } };
     }
     case 'release': {
       const { allocId, incarnation, generation, releases } = command;
@@ -150,14 +149,8 @@ function fromWire(wire: Wire): Command {
       return { type: 'assign', ...decisionFromWire(wire.value) };
     case 'planMove':
       return { type: 'planMove', ...decisionFromWire(wire.value) };
-    case 'raise': {
-      const raises = wire.value.raises.map(({ section, epoch, to }) => ({
-        section: toSectionId(section),
-        epoch: epochFromWire(epoch),
-        to: seqFromWire(to),
-      }));
-      return { type: 'raise', ...callerFromWire(wire.value), raises };
-    }
+    case 'raise':
+      return { type: 'raise', ...callerFromWire(wire.value), raises: wire.value.raises.map(raiseFromWire) };
     case 'release': {
       const releases = wire.value.releases.map(releasedFromWire);
       return { type: 'release', ...callerFromWire(wire.value), generation: numberFromWire(wire.value.generation, 'generation'), releases };
@@ -201,7 +194,7 @@ function fromWire(wire: Wire): Command {
     case 'lowerWriteTimeout':
       return { type: wire.$case, writeTimeoutMs: writeTimeoutFromWire(wire.value.writeTimeoutMs), ...auditInfoFromWire(wire.value) };
     case 'recordImport':
-      return { type: 'recordImport', spans: wire.value.spans };
+      return { type: 'recordImport', spans: wire.value.spans.map(({ slot, ...span }) => ({ ...span, ...optional('slot', slot) })) };
     case 'setSets': {
       const { basedOn, sets, isCopy } = wire.value;
       return {
@@ -245,6 +238,14 @@ function auditInfoToWire({ reason, atMs }: AuditInfo) {
 
 function auditInfoFromWire({ reason, atUnixMs }: { readonly reason: string; readonly atUnixMs: bigint }): AuditInfo {
   return { reason, atMs: numberFromWire(atUnixMs, 'time') };
+}
+
+function raiseToWire({ section, epoch, to, ceilings }: RaiseItem): WireRaise {
+  return { section, epoch: BigInt(epoch), to, ceilings: ceilingsToWire(ceilings) };
+}
+
+export function raiseFromWire({ section, epoch, to, ceilings }: WireRaise): RaiseItem {
+  return { section: toSectionId(section), epoch: epochFromWire(epoch), to: seqFromWire(to), ...optional('ceilings', ceilingsFromWire(ceilings)) };
 }
 
 function releasedToWire({ firstSection, sectionCount, epoch, trueMax, digest, isQuiet }: ReleasedRange) {

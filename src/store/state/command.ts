@@ -1,3 +1,4 @@
+import type { OwnCeiling } from '../../model/ceilings.js';
 import type { Geometry } from '../../model/geometry.js';
 import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../../model/ids.js';
 import type { KeySlots } from '../../model/keys.js';
@@ -24,6 +25,8 @@ export interface RaiseItem {
   readonly epoch: Epoch;
   /** The requested maxSeq. A higher maxSeq is left unchanged. */
   readonly to: Seq;
+  /** Own ceilings to create or raise, in a key section. Never empty. Requires cluster level 3. */
+  readonly ceilings?: readonly OwnCeiling[];
 }
 
 /** Neighbouring sections of one epoch with one true maximum. */
@@ -31,7 +34,7 @@ export interface ReleasedRange {
   readonly firstSection: SectionId;
   readonly sectionCount: number;
   readonly epoch: Epoch;
-  /** base <= trueMax <= maxSeq. */
+  /** The highest number that no own ceiling covers: base <= trueMax <= maxSeq. */
   readonly trueMax: Seq;
   /** The SHA-256 of the counters as 64 hex digits, valid only for a single section. Absent without a handoff. */
   readonly digest?: string;

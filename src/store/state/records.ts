@@ -7,6 +7,8 @@ import { collectRanges, type Handoff } from '../../model/window.js';
 import type { StateWrite } from '../../raft/driver/ports.js';
 import {
   callerFromWire,
+  ceilingsFromWire,
+  ceilingsToWire,
   digestFromWire,
   digestToWire,
   epochFromWire,
@@ -39,7 +41,7 @@ import {
 } from '../../rpc/gen/seqsvr/v1/log.js';
 import { CorruptionError } from '../storage/errors.js';
 import type { Caller } from './command.js';
-import type { Imported, ImportedSpan } from './imports.js';
+import { ceilingIdOf, type Imported, type ImportedSpan, spansOf } from './imports.js';
 import { isSameSection, type Section } from './section-table.js';
 import { type Alloc, type AuditEntry, BLOCK_PREFIX, LEVEL_KEY, SECTIONS_PER_BLOCK, StoreState } from './state.js';
 
@@ -69,10 +71,8 @@ export function recordOf(state: StoreState, key: string): StateWrite {
       return { key, value: LevelRecord.encode({ level: state.level }).finish() };
     case 'lineage':
       return { key, value: LineageRecord.encode({ clusterIds: [...state.lineage], isRehearsal: state.isRehearsal }).finish() };
-    case 'imports': {
-      const spans = [...state.imports].map(([section, { amount, upTo }]) => ({ section, from: upTo - amount, to: upTo }));
-      return { key, value: ImportsRecord.encode({ spans: spans.sort((one, other) => one.section - other.section) }).finish() };
-    }
+    case 'imports':
+      return { key, value: ImportsRecord.encode({ spans: spansOf(state.imports) }).finish() };
     case 'alloc': {
       const alloc = state.alloc(parseAllocId(name));
       return { key, value: alloc && AllocRecord.encode({ ...alloc, former: [...alloc.former], dead: [...alloc.dead] }).finish() };
@@ -183,7 +183,7 @@ function encodeSection(section: Section | undefined): Uint8Array {
   if (section === undefined) return new Uint8Array();
   const known = encoded.get(section);
   if (known !== undefined) return known;
-  const { owner, epoch, base, maxSeq, next, handoff, isPinned } = section;
+  const { owner, epoch, base, maxSeq, ceilings, next, handoff, isPinned } = section;
   const fields = SectionRecord.encode({
     // Protobuf omits a zero, which lets encodeRanges prepend the real count.
     sectionCount: 0,
@@ -192,6 +192,7 @@ function encodeSection(section: Section | undefined): Uint8Array {
     epoch: BigInt(epoch),
     base,
     maxSeq,
+    ceilings: ceilingsToWire(ceilings),
     nextAllocId: next?.allocId ?? '',
     nextIncarnation: next?.incarnation ?? '',
     handoffEpoch: BigInt(handoff?.epoch ?? 0),
@@ -287,11 +288,14 @@ function sectionFrom(record: SectionRecord): Section {
     epoch: epochFromWire(record.epoch),
     base: seqFromWire(record.base),
     maxSeq: seqFromWire(record.maxSeq),
+    ...optional('ceilings', ceilingsFromWire(record.ceilings)),
     next: callerFrom(record.nextAllocId, record.nextIncarnation),
     handoff: handoffFrom(record),
     isPinned: record.isPinned,
     ...optional('isQuiet', record.isQuiet),
   };
+  if (section.ceilings !== undefined && (record.sectionCount > 1 || section.epoch === 0))
+    throw new CorruptionError('own ceilings in a range of sections, or in epoch 0');
   // Snapshots omit blocks that never had an owner, so a section in epoch 0 must hold no data.
   const isUntouched =
     section.owner === undefined && section.next === undefined && section.handoff === undefined && section.maxSeq === 0n && !section.isPinned;
@@ -299,9 +303,9 @@ function sectionFrom(record: SectionRecord): Section {
   return section;
 }
 
-function importedFrom({ section, from, to }: ImportedSpan): [number, Imported] {
+function importedFrom({ section, slot, from, to }: ImportedSpan): [number, Imported] {
   if (to <= from) throw new CorruptionError(`the imports of section ${section} end at ${to} and begin at ${from}`);
-  return [section, { amount: to - from, upTo: to }];
+  return [ceilingIdOf(section, slot), { amount: to - from, upTo: to }];
 }
 
 function handoffFrom({ handoffEpoch, handoffDigest, handoffAllocId }: SectionRecord): Handoff | undefined {

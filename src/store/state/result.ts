@@ -8,6 +8,14 @@ import { AUDIT_MAX, type StoreState } from './state.js';
 /** The outcome of one section's raise. */
 export type RaiseOutcome = { readonly type: 'raised'; readonly maxSeq: Seq } | Refusal;
 
+/** A raise folded own ceilings into the maxSeq of a section. */
+export interface Fold {
+  readonly section: number;
+  readonly ceilingCount: number;
+  readonly formerMaxSeq: Seq;
+  readonly maxSeq: Seq;
+}
+
 /** The entry changed nothing. */
 export interface Refusal {
   readonly type: 'refused';
@@ -20,7 +28,7 @@ export interface Refusal {
 /** The outcome of an applied command. */
 export type Result =
   | { readonly type: 'done' }
-  | { readonly type: 'raises'; readonly outcomes: readonly RaiseOutcome[] }
+  | { readonly type: 'raises'; readonly outcomes: readonly RaiseOutcome[]; readonly folds?: readonly Fold[] }
   | { readonly type: 'decided'; readonly version: Version; readonly sectionCount: number }
   | { readonly type: 'released'; readonly releasedCount: number; readonly refusedCount: number }
   | Refusal;

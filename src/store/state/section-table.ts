@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import type { OwnCeiling } from '../../model/ceilings.js';
 import { type AllocId, type Epoch, NO_SEQ, type Seq, toEpoch } from '../../model/ids.js';
 import { type Handoff, isSameHandoff } from '../../model/window.js';
 import { SECTIONS_PER_WINDOW_BLOCK } from '../../rpc/limits.js';
@@ -12,6 +13,8 @@ export interface Section {
   readonly epoch: Epoch;
   readonly base: Seq;
   readonly maxSeq: Seq;
+  /** The key slots with a ceiling of their own, in slot order. They outlast epochs. Never empty, and never shared. */
+  readonly ceilings?: readonly OwnCeiling[] | undefined;
   /** The successor in a planned move, which receives the section when the owner releases it. */
   readonly next: Caller | undefined;
   /** The counters that the last released epoch left for the next epoch only. */
@@ -184,7 +187,12 @@ class Boundaries {
 /** Compares by value, because equal neighbours may be distinct objects, for example after a restart. */
 export function isSameSection(one: Section | undefined, other: Section | undefined): boolean {
   if (one === other) return true;
-  return one !== undefined && other !== undefined && one.maxSeq === other.maxSeq && isSameGrant(one, other);
+  return one !== undefined && other !== undefined && isSameCeiling(one, other) && isSameGrant(one, other);
+}
+
+/** A section with own ceilings is like no other, so it never merges into a range. */
+export function isSameCeiling(one: Section, other: Section): boolean {
+  return one.maxSeq === other.maxSeq && one.ceilings === undefined && other.ceilings === undefined;
 }
 
 /** Compares everything that a raise leaves unchanged. */

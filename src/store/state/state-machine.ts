@@ -1,8 +1,9 @@
 import { assert, unreachable } from '../../base/assert.js';
 import { optional, SeqError } from '../../base/errors.js';
+import { ceilingCountMaxOf, ceilingOf, CEILINGS_LEVEL, maxSeqAfterRelease, withRaise } from '../../model/ceilings.js';
 import { FOUNDING_LEVEL, KEYS_LEVEL } from '../../model/cluster-level.js';
-import { type Seq, SEQ_MAX, toEpoch, toSeq } from '../../model/ids.js';
-import { keySectionCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
+import { type Seq, SEQ_MAX, toEpoch, toSectionId, toSeq } from '../../model/ids.js';
+import { keySectionCountOf, keySlotCountOf, servedKeySlotsOf, showKeySlots } from '../../model/keys.js';
 import { waitMsOf } from '../../model/lease.js';
 import { DEFAULT_POLICY } from '../../model/policy.js';
 import { checkSetChange, keySetOf, LINK_LEVEL, NO_SETS, parseSetMap, type SetEntry, type SetMap } from '../../model/sets.js';
@@ -10,7 +11,7 @@ import { isSame } from '../../model/version.js';
 import { RAISE_DELTA_MAX } from '../../model/window.js';
 import type { AuditInfo, Caller, Command, RaiseItem, ReleasedRange } from './command.js';
 import { IMPORTS_LEVEL, withSpans } from './imports.js';
-import { bumpVersion, recordAudit, type RaiseOutcome, type Refusal, refuse, refuseSuperseded, type Result } from './result.js';
+import { bumpVersion, type Fold, recordAudit, type RaiseOutcome, type Refusal, refuse, refuseSuperseded, type Result } from './result.js';
 import { type RangeBounds, type Section, UNTOUCHED } from './section-table.js';
 import { clusterOf, type StoreState } from './state.js';
 import { applyLowerWriteTimeout, applyRaiseWriteTimeout, finishLowering } from './write-timeout.js';
@@ -182,18 +183,21 @@ function applyPin(state: StoreState, command: CommandOf<'pin'>, entryTerm: numbe
   return { type: 'decided', version: state.version, sectionCount };
 }
 
-/** Raises maxSeq of the sections that the caller owns in the given epoch, and refuses other items individually. */
+/** Raises the ceilings of the sections that the caller owns in the given epoch, and refuses other items individually. */
 function applyRaise(state: StoreState, { allocId, incarnation, raises }: CommandOf<'raise'>): Result {
+  const folds: Fold[] = [];
   const outcomes = raises.map((item): RaiseOutcome => {
     const section = state.sections[item.section];
     const refusal = refuseRaise(state, section, { allocId, incarnation }, item);
     if (refusal !== undefined || section === undefined) return refusal ?? refuse('INVALID_ARGUMENT', `no section ${item.section}`);
-    // max() makes a retried raise harmless.
-    const maxSeq = item.to > section.maxSeq ? item.to : section.maxSeq;
-    if (maxSeq !== section.maxSeq) state.setSection(item.section, { ...section, maxSeq });
+    const countMax = ceilingCountMaxOf(keySlotCountOf(clusterOf(state), item.section));
+    const { maxSeq, ceilings, foldedCount } = withRaise(section, { maxSeq: item.to, ceilings: item.ceilings }, countMax);
+    if (maxSeq !== section.maxSeq || ceilings !== section.ceilings)
+      state.setSection(item.section, { ...section, maxSeq, ...optional('ceilings', ceilings) });
+    if (foldedCount > 0) folds.push({ section: item.section, ceilingCount: foldedCount, formerMaxSeq: section.maxSeq, maxSeq });
     return { type: 'raised', maxSeq };
   });
-  return { type: 'raises', outcomes };
+  return { type: 'raises', outcomes, ...optional('folds', folds.length > 0 ? folds : undefined) };
 }
 
 /** Releases sections at their true maximum. A planned successor receives them in the same entry (allocation rule 6). */
@@ -204,8 +208,8 @@ function applyRelease(state: StoreState, { allocId, incarnation, generation, rel
   let releasedCount = 0;
   let refusedCount = 0;
   for (const range of releases) {
-    const changed = changeSections(state, range, (before) =>
-      mayRelease(before, { allocId, incarnation }, range) ? released(state, before, range) : undefined,
+    const changed = changeSections(state, range, (before, section) =>
+      mayRelease(before, { allocId, incarnation }, range) ? released(state, before, { ...range, firstSection: toSectionId(section) }) : undefined,
     );
     releasedCount += changed;
     refusedCount += range.sectionCount - changed;
@@ -305,6 +309,8 @@ function applyRaiseLevel(state: StoreState, command: CommandOf<'raiseLevel'>, en
   const { level } = command;
   if (level <= state.level) return refuse('INVALID_ARGUMENT', `the cluster is at level ${state.level} already`);
   state.setLevel(level);
+  // AllocSvrs learn the cluster level with a new table.
+  if (level >= CEILINGS_LEVEL) bumpVersion(state);
   recordAudit(state, { ...command, kind: 'raiseLevel', term: entryTerm });
   return { type: 'done' };
 }
@@ -425,7 +431,8 @@ function refuseDecision(
 }
 
 /** The fence. Only the owner of the section's current epoch can extend its window (allocation rule 2). */
-function refuseRaise(state: StoreState, section: Section | undefined, caller: Caller, { section: id, epoch, to }: RaiseItem): Refusal | undefined {
+function refuseRaise(state: StoreState, section: Section | undefined, caller: Caller, item: RaiseItem): Refusal | undefined {
+  const { section: id, epoch, ceilings = [] } = item;
   if (section === undefined) return refuse('INVALID_ARGUMENT', `no section ${id}`);
   const isOwner = section.owner?.allocId === caller.allocId && section.owner.incarnation === caller.incarnation;
   if (!isOwner || section.epoch !== epoch)
@@ -434,9 +441,13 @@ function refuseRaise(state: StoreState, section: Section | undefined, caller: Ca
       `section ${id} is in epoch ${section.epoch} of ${section.owner?.allocId ?? 'nobody'}, not in epoch ${epoch} of ${caller.allocId}`,
     );
   if (!state.isCurrent(section.owner)) return refuseSuperseded(`incarnation ${caller.incarnation} of ${caller.allocId} is a former one`);
-  if (to > SEQ_MAX) return refuse('OUT_OF_RANGE', `maxSeq must be at most ${SEQ_MAX}, got ${to}`);
-  if (to - section.maxSeq > RAISE_DELTA_MAX)
-    return refuse('INVALID_ARGUMENT', `a raise lifts by at most ${RAISE_DELTA_MAX}, got ${to - section.maxSeq}`);
+  for (const { slot, ceiling: to } of [{ slot: undefined, ceiling: item.to }, ...ceilings]) {
+    if (slot !== undefined && (state.level < CEILINGS_LEVEL || slot >= keySlotCountOf(clusterOf(state), id)))
+      return refuse('INVALID_ARGUMENT', `an own ceiling needs a key slot and cluster level ${CEILINGS_LEVEL}, got slot ${slot} of section ${id}`);
+    if (to > SEQ_MAX) return refuse('OUT_OF_RANGE', `maxSeq must be at most ${SEQ_MAX}, got ${to}`);
+    const delta = to - ceilingOf(section, slot);
+    if (delta > RAISE_DELTA_MAX) return refuse('INVALID_ARGUMENT', `a raise lifts by at most ${RAISE_DELTA_MAX}, got ${delta}`);
+  }
   return undefined;
 }
 
@@ -451,20 +462,23 @@ function mayRelease({ owner, epoch, base, maxSeq }: Section, caller: Caller, ran
  * Retires the epoch. Only here may maxSeq decrease, because the owner has sealed the section and reported the highest
  * number it issued. The same entry commits the counters' digest for the next epoch (allocation rule 15).
  */
-function released(state: StoreState, { owner, epoch, next, isPinned }: Section, { trueMax, digest, isQuiet }: ReleasedRange): Section {
+function released(state: StoreState, before: Section, { firstSection, trueMax, digest, isQuiet }: ReleasedRange): Section {
+  const { owner, epoch, ceilings, next, isPinned } = before;
+  const base = maxSeqAfterRelease(before, trueMax, ceilingCountMaxOf(keySlotCountOf(clusterOf(state), firstSection)));
   assert(owner !== undefined, 'only an owner releases');
   const handoff = digest === undefined ? undefined : { epoch, digest, from: owner.allocId };
   const unassigned: Section = {
     owner: undefined,
     epoch,
-    base: trueMax,
-    maxSeq: trueMax,
+    base,
+    maxSeq: base,
+    ...optional('ceilings', ceilings),
     next: undefined,
     handoff,
     isPinned,
     ...optional('isQuiet', isQuiet),
   };
-  return next !== undefined && state.mayOwn(next) ? grant(state, unassigned, next, trueMax) : unassigned;
+  return next !== undefined && state.mayOwn(next) ? grant(state, unassigned, next, base) : unassigned;
 }
 
 /** Starts a new epoch with a first window above `base`. No other function gives a section an owner. */
@@ -480,6 +494,7 @@ function grant(state: StoreState, before: Section, { allocId, incarnation }: Cal
     epoch: toEpoch(before.epoch + 1),
     base,
     maxSeq,
+    ...optional('ceilings', before.ceilings),
     next: undefined,
     handoff,
     isPinned: before.isPinned,
@@ -490,12 +505,12 @@ function grant(state: StoreState, before: Section, { allocId, incarnation }: Cal
 
 /**
  * Replaces each section of a range with the result of `change`, unless that is `undefined`, and returns how many were
- * replaced. `change` is called only once for neighbours that are equal.
+ * replaced. `change` is called only once for neighbours that are equal, with the first of them.
  */
-function changeSections(state: StoreState, range: RangeBounds, change: (before: Section) => Section | undefined): number {
+function changeSections(state: StoreState, range: RangeBounds, change: (before: Section, firstSection: number) => Section | undefined): number {
   let changedCount = 0;
   for (const uniform of state.uniformRanges(range)) {
-    const after = change(uniform.value);
+    const after = change(uniform.value, uniform.firstSection);
     if (after === undefined) continue;
     state.setSections(uniform, after);
     changedCount += uniform.sectionCount;

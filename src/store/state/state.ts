@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { optional } from '../../base/errors.js';
 import type { Geometry } from '../../model/geometry.js';
 import { type AllocId, type Incarnation, type SectionId, toSectionId } from '../../model/ids.js';
-import { type KeySlots, totalSectionCountOf } from '../../model/keys.js';
+import { type KeySlots, keySectionCountOf, totalSectionCountOf } from '../../model/keys.js';
 import { DEFAULT_LEASE_TERMS, type LeaseTerms } from '../../model/lease.js';
 import type { Policy } from '../../model/policy.js';
 import { type RoutingTable, type SectionRange, type StoreEndpoint, unownedCountOf } from '../../model/routing.js';
@@ -11,7 +11,7 @@ import { NO_VERSION, type Version } from '../../model/version.js';
 import { type IncomingRange, isSameHandoff, type WindowRange } from '../../model/window.js';
 import type { Caller, Member } from './command.js';
 import { type Imports, NO_IMPORTS } from './imports.js';
-import { type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
+import { isSameCeiling, type RangeBounds, type Section, SectionTable, type UniformRange } from './section-table.js';
 
 export type { Section } from './section-table.js';
 
@@ -324,6 +324,12 @@ export class StoreState {
     return unownedCountOf(this.table() ?? { runs: [] });
   }
 
+  /** The number of key slots with a ceiling of their own. */
+  get ownCeilingCount(): number {
+    const keySections = this.sections.slice(this.sections.length - keySectionCountOf(this.#cluster?.keySlots));
+    return keySections.reduce((sum, { ceilings }) => sum + (ceilings?.length ?? 0), 0);
+  }
+
   /** The window blocks that may have changed since a routing version of this generation. 0 selects all. */
   blocksChangedSince(versionValue: number): readonly number[] {
     return this.#sections.blocksChangedSince(versionValue);
@@ -407,7 +413,7 @@ export class StoreState {
     return merged;
   }
 
-  #windowOf({ epoch, base, maxSeq, next, handoff, isQuiet }: Section, first: number, sectionCount: number): WindowRange {
+  #windowOf({ epoch, base, maxSeq, ceilings, next, handoff, isQuiet }: Section, first: number, sectionCount: number): WindowRange {
     const window: { -readonly [Field in keyof WindowRange]: WindowRange[Field] } = {
       firstSection: toSectionId(first),
       sectionCount,
@@ -417,6 +423,7 @@ export class StoreState {
       leaving: next !== undefined,
     };
     // Spreads would take most of the time of a reply with thousands of windows.
+    if (ceilings !== undefined) window.ceilings = ceilings;
     if (next !== undefined) window.next = next.allocId;
     if (isQuiet === true) window.isQuiet = true;
     if (handoff === undefined) return window;
@@ -464,7 +471,7 @@ function isAlikeWindow(one: Section, other: Section): boolean {
   return (
     one.epoch === other.epoch &&
     one.base === other.base &&
-    one.maxSeq === other.maxSeq &&
+    isSameCeiling(one, other) &&
     one.next?.allocId === other.next?.allocId &&
     one.isQuiet === other.isQuiet &&
     isSameHandoff(one.handoff, other.handoff)

@@ -118,7 +118,7 @@ describe('StoreService', () => {
   const renew = (ask: object = {}) => channel.call(Store.renew, { ...A, routingVersion: undefined, loads: [], unusedCount: 0n, ...ask }, CALL);
   const register = (ask: object = {}) => channel.call(Store.register, { ...A, address: 'a1:7000', zone: '', clusterId: '', ...ask }, CALL);
   const raise = (raises: readonly { section: number; epoch: bigint; to: bigint }[], ask: object = {}) =>
-    channel.call(Store.raise, { ...A, raises: [...raises], ...ask }, CALL);
+    channel.call(Store.raise, { ...A, raises: raises.map((raise) => ({ ceilings: [], ...raise })), ...ask }, CALL);
   const release = (run0: object = {}, ask: object = {}) =>
     channel.call(
       Store.release,
@@ -158,6 +158,7 @@ describe('StoreService', () => {
           leaving: false,
           nextAllocId: '',
           handoff: undefined,
+          ceilings: [],
           isQuiet: undefined,
         },
       ]);

@@ -1,8 +1,9 @@
 import { expect } from 'chai';
+import { toSeq } from '../../../../src/model/ids.js';
 import { GrowthMeter, SAMPLE_EVERY_MS } from '../../../../src/store/snapshot/growth.js';
 
 describe('GrowthMeter', () => {
-  const sections = (...maxSeqs: number[]) => maxSeqs.map((maxSeq) => ({ maxSeq: BigInt(maxSeq) }));
+  const sections = (...maxSeqs: number[]) => maxSeqs.map((maxSeq) => ({ maxSeq: toSeq(BigInt(maxSeq)) }));
 
   it('remembers the busiest minute of the busiest section', () => {
     const meter = new GrowthMeter();

@@ -20,7 +20,11 @@ describe('a snapshot for an older seqctl', () => {
       const store = usedCluster();
       change(store);
       const { cluster, lineage } = store.state;
-      const { data, level } = downgradeSnapshot(store.replica.snapshot(), { cluster: cluster!, lineage });
+      const { data, level } = downgradeSnapshot(store.replica.snapshot(), {
+        cluster: cluster!,
+        lineage,
+        block: (number) => store.state.block(number),
+      });
       const read = new Replica(new Map(), () => undefined);
       read.restore(read.parseSnapshot(data)!);
       expect([level, read.state.level]).to.deep.equal([expected, expected]);

@@ -170,8 +170,8 @@ describe('command', () => {
       { $case: 'init', value: { ...INIT, members: [], keySlots: undefined, generation: 1n, lease: undefined } },
       'lease',
     ],
-    ['a seq past 2^63-1', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 1n, to: 2n ** 63n }] } }, '2^63-1'],
-    ['an epoch past 2^53', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 2n ** 53n, to: 1n }] } }, 'epoch'],
+    ['a seq past 2^63-1', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 1n, to: 2n ** 63n, ceilings: [] }] } }, '2^63-1'],
+    ['an epoch past 2^53', { $case: 'raise', value: { ...run('a1'), raises: [{ section: 0, epoch: 2n ** 53n, to: 1n, ceilings: [] }] } }, 'epoch'],
     ['a caller without a name', { $case: 'raise', value: { ...run('a1'), allocId: '', raises: [] } }, 'alloc id'],
   ];
   for (const [name, command, why] of rows) {

@@ -37,6 +37,7 @@ function plain(sections: readonly Section[]): Uint8Array {
         handoffDigest: Buffer.from(handoff?.digest ?? '', 'hex'),
         handoffAllocId: handoff?.from ?? '',
         isPinned,
+        ceilings: [],
       };
     },
   });

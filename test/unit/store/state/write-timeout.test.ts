@@ -75,7 +75,7 @@ describe('lowering the write timeout', () => {
     const restored = stateOf(replica.snapshot());
     restoreState(restored, { generation: GENERATION + 1, bump: 5n, clusterId: 'e'.repeat(32), members: [MEMBER], isRehearsal: false });
     expect(timesOf(restored)).to.deep.equal([1_000, 10_000]);
-    const { data } = downgradeSnapshot(replica.snapshot(), { cluster: state.cluster!, lineage: [] });
+    const { data } = downgradeSnapshot(replica.snapshot(), { cluster: state.cluster!, lineage: [], block: (number) => state.block(number) });
     expect(timesOf(stateOf(data))).to.deep.equal([10_000, 10_000]);
   });
 });

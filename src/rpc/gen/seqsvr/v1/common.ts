@@ -246,6 +246,14 @@ export interface ErrorDetail {
   superseded?: boolean | undefined;
 }
 
+/** A key slot that may hand out numbers above the max_seq of its section. Requires cluster level 3. */
+export interface OwnCeiling {
+  /** The slot, counted from 0 within its section. */
+  slot: number;
+  /** The slot's ceiling is the larger of this value and max_seq. */
+  ceiling: bigint;
+}
+
 function createBaseVersion(): Version {
   return { generation: 0n, value: 0n };
 }
@@ -1527,6 +1535,66 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
             }
 
             message.superseded = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseOwnCeiling(): OwnCeiling {
+  return { slot: 0, ceiling: 0n };
+}
+
+export const OwnCeiling: MessageFns<OwnCeiling> = {
+  encode(message: OwnCeiling, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slot !== 0) {
+      writer.uint32(8).uint32(message.slot);
+    }
+    if (message.ceiling !== 0n) {
+      if (BigInt.asUintN(64, message.ceiling) !== message.ceiling) {
+        throw new globalThis.Error("value provided for field message.ceiling of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.ceiling);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OwnCeiling {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOwnCeiling();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.slot = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ceiling = reader.uint64() as bigint;
             continue;
           }
         }

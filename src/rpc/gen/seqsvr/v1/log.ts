@@ -6,7 +6,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { Geometry, KeySlots, SetMap, Version } from "./common.js";
+import { Geometry, KeySlots, OwnCeiling, SetMap, Version } from "./common.js";
 import { LeaseTerms, Raise, ReleasedRun } from "./store.js";
 
 /** One entry of the Raft log. A node stops at an unknown command, because skipping it would fork the state. */
@@ -434,19 +434,21 @@ export interface RecordImportCommand {
   spans: ImportedSpan[];
 }
 
-/** An import lifted the max_seq of one section. */
+/** An import lifted one ceiling of a section. */
 export interface ImportedSpan {
   /** The section's number. */
   section: number;
-  /** The max_seq before the import. */
+  /** The ceiling before the import. */
   from: bigint;
   /** The highest number that was imported. */
   to: bigint;
+  /** The imported key slot. The span belongs to its own ceiling if it has one, and otherwise to max_seq. */
+  slot?: number | undefined;
 }
 
 /** The growth that is known to come from imports. Omitted if there is none. Requires cluster level 3. */
 export interface ImportsRecord {
-  /** One span for each section, in section order. It ends where the last import did, and is as long as all together. */
+  /** One span for each ceiling, in a fixed order. It ends where the last import did, and is as long as all together. */
   spans: ImportedSpan[];
 }
 
@@ -481,6 +483,8 @@ export interface SectionRecord {
   handoffAllocId: string;
   /** If true, the sections are excluded from rebalancing, regardless of their owner. */
   isPinned: boolean;
+  /** The own ceilings of a single key section, in slot order. Requires cluster level 3. */
+  ceilings: OwnCeiling[];
   /** If true, the last release was quiet, and at most one grant has followed. Set only from cluster level 3. */
   isQuiet?: boolean | undefined;
 }
@@ -3156,7 +3160,7 @@ export const RecordImportCommand: MessageFns<RecordImportCommand> = {
 };
 
 function createBaseImportedSpan(): ImportedSpan {
-  return { section: 0, from: 0n, to: 0n };
+  return { section: 0, from: 0n, to: 0n, slot: undefined };
 }
 
 export const ImportedSpan: MessageFns<ImportedSpan> = {
@@ -3175,6 +3179,9 @@ export const ImportedSpan: MessageFns<ImportedSpan> = {
         throw new globalThis.Error("value provided for field message.to of type uint64 too large");
       }
       writer.uint32(24).uint64(message.to);
+    }
+    if (message.slot !== undefined) {
+      writer.uint32(32).uint32(message.slot);
     }
     return writer;
   },
@@ -3214,6 +3221,14 @@ export const ImportedSpan: MessageFns<ImportedSpan> = {
             }
 
             message.to = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.slot = reader.uint32();
             continue;
           }
         }
@@ -3335,6 +3350,7 @@ function createBaseSectionRecord(): SectionRecord {
     handoffDigest: Buffer.alloc(0),
     handoffAllocId: "",
     isPinned: false,
+    ceilings: [],
     isQuiet: undefined,
   };
 }
@@ -3388,6 +3404,9 @@ export const SectionRecord: MessageFns<SectionRecord> = {
     }
     if (message.isPinned !== false) {
       writer.uint32(96).bool(message.isPinned);
+    }
+    for (const v of message.ceilings) {
+      OwnCeiling.encode(v!, writer.uint32(106).fork()).join();
     }
     if (message.isQuiet !== undefined) {
       writer.uint32(112).bool(message.isQuiet);
@@ -3502,6 +3521,14 @@ export const SectionRecord: MessageFns<SectionRecord> = {
             }
 
             message.isPinned = reader.bool();
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.ceilings.push(OwnCeiling.decode(reader, reader.uint32()));
             continue;
           }
           case 14: {

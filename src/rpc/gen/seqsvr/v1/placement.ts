@@ -18,7 +18,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { Geometry, SetMap, Version } from "./common.js";
+import { Geometry, OwnCeiling, SetMap, Version } from "./common.js";
 import { AuditRecord, ImportedSpan, Policy } from "./log.js";
 import { LeaseTerms } from "./store.js";
 
@@ -204,6 +204,18 @@ export interface SectionView {
   nextAllocId: string;
   /** If true, the sections are excluded from rebalancing. */
   isPinned: boolean;
+  /** Set if keys of this single section have ceilings of their own. base and max_seq then include those. */
+  ceilings?: SectionCeilings | undefined;
+}
+
+/** The separate ceilings of one key section. */
+export interface SectionCeilings {
+  /** The base of the counters without an own ceiling. */
+  sharedBase: bigint;
+  /** The ceiling of the counters without an own ceiling. */
+  sharedMaxSeq: bigint;
+  /** In slot order. Never empty. */
+  own: OwnCeiling[];
 }
 
 export interface MoveSectionsRequest {
@@ -1481,6 +1493,7 @@ function createBaseSectionView(): SectionView {
     maxSeq: 0n,
     nextAllocId: "",
     isPinned: false,
+    ceilings: undefined,
   };
 }
 
@@ -1518,6 +1531,9 @@ export const SectionView: MessageFns<SectionView> = {
     }
     if (message.isPinned !== false) {
       writer.uint32(64).bool(message.isPinned);
+    }
+    if (message.ceilings !== undefined) {
+      SectionCeilings.encode(message.ceilings, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -1597,6 +1613,88 @@ export const SectionView: MessageFns<SectionView> = {
             }
 
             message.isPinned = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.ceilings = SectionCeilings.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSectionCeilings(): SectionCeilings {
+  return { sharedBase: 0n, sharedMaxSeq: 0n, own: [] };
+}
+
+export const SectionCeilings: MessageFns<SectionCeilings> = {
+  encode(message: SectionCeilings, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.sharedBase !== 0n) {
+      if (BigInt.asUintN(64, message.sharedBase) !== message.sharedBase) {
+        throw new globalThis.Error("value provided for field message.sharedBase of type uint64 too large");
+      }
+      writer.uint32(8).uint64(message.sharedBase);
+    }
+    if (message.sharedMaxSeq !== 0n) {
+      if (BigInt.asUintN(64, message.sharedMaxSeq) !== message.sharedMaxSeq) {
+        throw new globalThis.Error("value provided for field message.sharedMaxSeq of type uint64 too large");
+      }
+      writer.uint32(16).uint64(message.sharedMaxSeq);
+    }
+    for (const v of message.own) {
+      OwnCeiling.encode(v!, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SectionCeilings {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSectionCeilings();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.sharedBase = reader.uint64() as bigint;
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.sharedMaxSeq = reader.uint64() as bigint;
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.own.push(OwnCeiling.decode(reader, reader.uint32()));
             continue;
           }
         }

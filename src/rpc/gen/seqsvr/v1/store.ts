@@ -20,7 +20,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { ErrorDetail, Geometry, RoutingTable, SetMap, Version } from "./common.js";
+import { ErrorDetail, Geometry, OwnCeiling, RoutingTable, SetMap, Version } from "./common.js";
 
 export interface RegisterRequest {
   /** The AllocSvr's name, unique within the set. */
@@ -138,6 +138,8 @@ export interface WindowQuery {
     | undefined;
   /** The first block to consider. Not 0 only in a Load that continues a page. */
   firstBlock: number;
+  /** The highest cluster level that the caller supports. Below 3, it receives no window that has own ceilings. */
+  knownLevel?: number | undefined;
 }
 
 /** Says which part of the caller's windows an Assignment replaces. */
@@ -201,6 +203,11 @@ export interface WindowRun {
     | undefined;
   /** The successor, if `leaving` is set. */
   nextAllocId: string;
+  /**
+   * The own ceilings of a single key section, in slot order. Without a handoff, each of these counters begins at the
+   * larger of base and its ceiling.
+   */
+  ceilings: OwnCeiling[];
   /** If true, the previous epoch was released as quiet, so readers need not wait for its writers. */
   isQuiet?: boolean | undefined;
 }
@@ -228,7 +235,7 @@ export interface RaiseRequest {
   allocId: string;
   /** The incarnation: 128 random bits chosen at process start, as 32 hex digits. */
   incarnation: string;
-  /** At most 10,000 raises. */
+  /** At most 10,000 raises, and as many own ceilings. */
   raises: Raise[];
 }
 
@@ -239,6 +246,8 @@ export interface Raise {
   epoch: bigint;
   /** The requested max_seq. A higher max_seq is unchanged. */
   to: bigint;
+  /** Own ceilings to create or raise in a key section. A higher one is unchanged. Requires cluster level 3. */
+  ceilings: OwnCeiling[];
 }
 
 export interface RaiseResponse {
@@ -272,7 +281,7 @@ export interface ReleasedRun {
   sectionCount: number;
   /** The epoch that ends. The release is rejected unless it is the current one. */
   epoch: bigint;
-  /** The highest number handed out in the section, or its base: base <= true_max <= max_seq. */
+  /** The highest number handed out under max_seq, or the base: base <= true_max <= max_seq. */
   trueMax: bigint;
   /** SHA-256 of the counters, 32 bytes; allowed only for a single section. Empty: no counters to hand off. */
   digest: Buffer;
@@ -956,7 +965,7 @@ export const Assignment: MessageFns<Assignment> = {
 };
 
 function createBaseWindowQuery(): WindowQuery {
-  return { since: undefined, firstBlock: 0 };
+  return { since: undefined, firstBlock: 0, knownLevel: undefined };
 }
 
 export const WindowQuery: MessageFns<WindowQuery> = {
@@ -966,6 +975,9 @@ export const WindowQuery: MessageFns<WindowQuery> = {
     }
     if (message.firstBlock !== 0) {
       writer.uint32(16).uint32(message.firstBlock);
+    }
+    if (message.knownLevel !== undefined) {
+      writer.uint32(24).uint32(message.knownLevel);
     }
     return writer;
   },
@@ -997,6 +1009,14 @@ export const WindowQuery: MessageFns<WindowQuery> = {
             }
 
             message.firstBlock = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.knownLevel = reader.uint32();
             continue;
           }
         }
@@ -1279,6 +1299,7 @@ function createBaseWindowRun(): WindowRun {
     leaving: false,
     handoff: undefined,
     nextAllocId: "",
+    ceilings: [],
     isQuiet: undefined,
   };
 }
@@ -1317,6 +1338,9 @@ export const WindowRun: MessageFns<WindowRun> = {
     }
     if (message.nextAllocId !== "") {
       writer.uint32(66).string(message.nextAllocId);
+    }
+    for (const v of message.ceilings) {
+      OwnCeiling.encode(v!, writer.uint32(74).fork()).join();
     }
     if (message.isQuiet !== undefined) {
       writer.uint32(80).bool(message.isQuiet);
@@ -1399,6 +1423,14 @@ export const WindowRun: MessageFns<WindowRun> = {
             }
 
             message.nextAllocId = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.ceilings.push(OwnCeiling.decode(reader, reader.uint32()));
             continue;
           }
           case 10: {
@@ -1616,7 +1648,7 @@ export const RaiseRequest: MessageFns<RaiseRequest> = {
 };
 
 function createBaseRaise(): Raise {
-  return { section: 0, epoch: 0n, to: 0n };
+  return { section: 0, epoch: 0n, to: 0n, ceilings: [] };
 }
 
 export const Raise: MessageFns<Raise> = {
@@ -1635,6 +1667,9 @@ export const Raise: MessageFns<Raise> = {
         throw new globalThis.Error("value provided for field message.to of type uint64 too large");
       }
       writer.uint32(24).uint64(message.to);
+    }
+    for (const v of message.ceilings) {
+      OwnCeiling.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1674,6 +1709,14 @@ export const Raise: MessageFns<Raise> = {
             }
 
             message.to = reader.uint64() as bigint;
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.ceilings.push(OwnCeiling.decode(reader, reader.uint32()));
             continue;
           }
         }
