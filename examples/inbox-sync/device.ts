@@ -1,19 +1,26 @@
 import type { Page } from './inbox.js';
 import type { Message } from './store.js';
 
-/** One device of a user. All that it needs for the next sync is its cursor. */
+/** One device of a user. Each device has a cursor of its own, which is all that it needs for the next sync. */
 export class Device {
   readonly name: string;
-  /** By id, in order of arrival. */
+  /** By id, because a message comes again after a resend, and while it is above the cursor. */
   readonly #messages = new Map<string, Message>();
+  readonly #readIds = new Set<string>();
   #cursor = 0n;
 
   constructor(name: string) {
     this.name = name;
   }
 
+  /** The conversation, in the same order on all devices of the user. */
   get messages(): readonly Message[] {
-    return [...this.#messages.values()];
+    return [...this.#messages.values()].sort((one, other) => Number(one.place - other.place));
+  }
+
+  /** Count these. Numbers have gaps, so the difference of two is no count. */
+  get unread(): readonly Message[] {
+    return this.messages.filter(({ id }) => !this.#readIds.has(id));
   }
 
   get cursor(): bigint {
@@ -22,13 +29,13 @@ export class Device {
 
   /** Fetches one page by a long poll. */
   async sync(inboxUrl: string, signal: AbortSignal): Promise<void> {
-    const response = await request(`${inboxUrl}/messages?after=${this.#cursor}`, { signal });
+    const response = await this.#get(`${inboxUrl}/messages`, signal);
     this.receive(parsePage(await response.text()));
   }
 
   /** Receives pages as server-sent events until the connection ends. */
   async listen(inboxUrl: string, signal: AbortSignal): Promise<void> {
-    const { body } = await request(`${inboxUrl}/events?after=${this.#cursor}`, { signal });
+    const { body } = await this.#get(`${inboxUrl}/events`, signal);
     let partial = '';
     for await (const text of body?.pipeThrough(new TextDecoderStream()) ?? []) {
       const events = (partial + text).split('\n\n');
@@ -39,35 +46,21 @@ export class Device {
 
   receive({ messages, cursor }: Page): void {
     for (const message of messages) {
-      // A message that was sent again or stored late returns under a higher number, and moves to its new place.
-      this.#messages.delete(message.id);
-      this.#messages.set(message.id, message);
+      if (message.type === 'text') this.#messages.set(message.id, message);
+      else for (const id of message.text.split(',')) this.#readIds.add(id);
     }
     this.#cursor = cursor;
   }
-}
 
-/** Returns what is wrong with a device that should hold each of the `sent` messages, in the order of their numbers. */
-export function findProblems({ name, messages }: Device, sent: readonly Message[]): string[] {
-  const problems: string[] = [];
-  const held = new Map(messages.map((message) => [message.id, message]));
-  for (const { id, seq, text } of sent) {
-    if (held.get(id)?.seq !== seq || held.get(id)?.text !== text) problems.push(`${name} misses number ${seq}, '${text}'`);
+  async #get(url: string, signal: AbortSignal): Promise<Response> {
+    const response = await fetch(`${url}?after=${this.#cursor}`, { signal });
+    // The cursor is above the counter, so it is not from this inbox. The next attempt syncs everything.
+    if (response.status === 410) this.#cursor = 0n;
+    if (!response.ok) throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
+    return response;
   }
-  for (const [index, { seq }] of messages.entries()) {
-    const before = messages[index - 1];
-    if (before !== undefined && seq <= before.seq) problems.push(`${name} holds ${seq} after ${before.seq}`);
-  }
-  return problems;
-}
-
-/** A fetch that rejects unless the status is 2xx. */
-export async function request(url: string, init: RequestInit): Promise<Response> {
-  const response = await fetch(url, init);
-  if (!response.ok) throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
-  return response;
 }
 
 function parsePage(json: string): Page {
-  return JSON.parse(json, (name, value: string) => (name === 'seq' || name === 'cursor' ? BigInt(value) : value)) as Page;
+  return JSON.parse(json, (name, value: string) => (['seq', 'place', 'cursor'].includes(name) ? BigInt(value) : value)) as Page;
 }

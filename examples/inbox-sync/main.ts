@@ -1,15 +1,16 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { SeqClient } from 'seqsvr/client';
-import { Device, findProblems, request } from './device.js';
+import { findProblems, type Sent } from './check.js';
+import { Device } from './device.js';
 import { pidOfOwner } from './kill.js';
 import type { ServerSettings } from './server.js';
-import { isPostgresUrl, type Message, openStore } from './store.js';
 
 const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
 
@@ -17,7 +18,7 @@ const USAGE = `Usage: node dist/examples/inbox-sync/main.js [options]
   --uid UID           whose inbox (default 42)
   --messages N        how many messages are sent, 1 to 10000 (default 300)
   --input FILE        send the lines of this file, again and again, instead of made-up texts
-  --postgres URL      keep the messages in PostgreSQL, in the table inbox_messages (default: a temporary folder)
+  --postgres URL      keep the messages in PostgreSQL, in the table inbox_entries (default: a temporary folder)
   --plain             use next() and the highest number as the cursor, to see what that loses
   --kill auto         half way, beside one server, kill -9 the AllocSvr that serves the uid (this machine only)
   --kill-pid PID      half way, kill -9 this process instead
@@ -27,6 +28,7 @@ const SERVER_COUNT = 2;
 /** How many messages are on their way to the inbox at once. */
 const SENDING_MAX = 8;
 const MESSAGES_MAX = 10_000;
+const READ_COUNT = 10;
 const ATTEMPTS_MAX = 10;
 const RETRY_AFTER_MS = 50;
 /** How long the devices may take after the last message. A dead writer holds them for one write timeout. */
@@ -62,8 +64,9 @@ class Servers {
     console.log(`server ${index + 1} listens on ${this.#urls[index]}`);
   }
 
-  kill(index: number): void {
-    this.#processes[index]?.kill('SIGKILL');
+  async stop(index: number, signal: NodeJS.Signals): Promise<void> {
+    const child = this.#processes[index];
+    if (child?.kill(signal) === true) await once(child, 'exit');
   }
 
   /** Calls the servers in turn until one succeeds. */
@@ -84,68 +87,121 @@ interface Demo extends Settings {
   readonly client: SeqClient;
   readonly servers: Servers;
   readonly signal: AbortSignal;
+  readonly friend: bigint;
+  readonly phone: Device;
+  readonly tablet: Device;
+  readonly laptop: Device;
+}
+
+interface Planned extends Sent {
+  readonly uids: readonly bigint[];
+  /** 0 until it is sent. */
+  seq: bigint;
+}
+
+interface Answer {
+  /** The number in the first recipient's inbox. */
+  readonly seq?: string;
+  readonly error?: string;
 }
 
 /** Sends, kills, syncs and checks. Returns the exit code. */
 async function run(settings: Settings): Promise<number> {
   const { endpoints, uid, postgres, isPlain } = settings;
   await using client = await SeqClient.connect({ endpoints });
-  const location = postgres ?? mkdtempSync(join(tmpdir(), 'inbox-sync-'));
+  const location = postgres === undefined ? { folder: mkdtempSync(join(tmpdir(), 'inbox-sync-')) } : { postgres };
   const servers = new Servers({ endpoints, location, isPlain });
   const done = new AbortController();
-  const demo = { ...settings, client, servers, signal: done.signal };
+  const devices = { phone: new Device('phone (push)'), tablet: new Device('tablet (long poll)'), laptop: new Device("a friend's laptop (push)") };
+  const demo = { ...settings, ...devices, friend: uid ^ 1n, client, servers, signal: done.signal };
   try {
-    // Create the table once, before the servers can race for it.
-    await (await openStore(location)).close();
+    // One after the other, so that they do not race to create the table.
     for (let index = 0; index < SERVER_COUNT; index++) await servers.start(index);
-    console.log(`inbox of uid ${uid}: sending ${settings.texts.length} messages`);
-    const devices = [new Device('phone (push)'), new Device('tablet (long poll)')] as const;
-    const sent = await Promise.race([sendAndWait(demo, devices), stayOnline(demo, devices[0], 'listen'), stayOnline(demo, devices[1], 'sync')]);
-    return report(devices, sent);
+    console.log(`inbox of uid ${uid}: sending ${settings.texts.length} messages, every third one to a group with uid ${demo.friend}`);
+    const online = [
+      stayOnline(demo, (url, signal) => demo.phone.listen(`${url}/inboxes/${uid}`, signal)),
+      stayOnline(demo, (url, signal) => demo.tablet.sync(`${url}/inboxes/${uid}`, signal)),
+      stayOnline(demo, (url, signal) => demo.laptop.listen(`${url}/inboxes/${demo.friend}`, signal)),
+    ];
+    return report(demo, await Promise.race([converse(demo), ...online]));
   } finally {
     done.abort();
-    for (let index = 0; index < SERVER_COUNT; index++) servers.kill(index);
-    if (postgres === undefined) rmSync(location, { recursive: true, maxRetries: ATTEMPTS_MAX });
+    for (let index = 0; index < SERVER_COUNT; index++) await servers.stop(index, 'SIGKILL');
+    if (location.folder !== undefined) rmSync(location.folder, { recursive: true });
   }
 }
 
 /** Ends only by rejecting: when the demo is over, or when no server answers. */
-async function stayOnline({ servers, uid, signal }: Demo, device: Device, how: 'listen' | 'sync'): Promise<never> {
-  for (;;) await servers.call((url) => device[how](`${url}/inboxes/${uid}`, AbortSignal.any([signal])), signal);
+async function stayOnline({ servers, signal }: Demo, connect: (url: string, signal: AbortSignal) => Promise<void>): Promise<never> {
+  for (;;) await servers.call((url) => connect(url, AbortSignal.any([signal])), signal);
 }
 
-/** Sends every text, with the crashes half way, and waits until each device's cursor has passed the last number. */
-async function sendAndWait(demo: Demo, devices: readonly Device[]): Promise<Message[]> {
-  const sent: Message[] = [];
-  const unsent = demo.texts.entries();
+/** Sends every text through a shutdown and a crash, and waits until the devices have caught up. */
+async function converse(demo: Demo): Promise<Planned[]> {
+  const { uid, friend, texts, servers, signal } = demo;
+  const messages = texts.map((text, at) => ({
+    id: randomUUID(),
+    seq: 0n,
+    text,
+    uids: at % 3 === 0 ? [uid, friend] : [uid],
+    isRead: at < READ_COUNT,
+  }));
+  const [first = { id: '', text: '' }] = messages;
+  const third = Math.ceil(messages.length / 3);
+  await sendAll(demo, messages.slice(0, 1));
+  await sendAll(demo, messages.slice(1, third), async () => {
+    console.log('a deploy: SIGTERM to server 2');
+    await servers.stop(1, 'SIGTERM');
+    await servers.start(1);
+  });
+  await sendAll(demo, messages.slice(third), () => crash(demo));
+
+  const refused = await put(demo, `${uid},${friend}/messages/${first.id}`, `not ${first.text}`);
+  console.log(`another text under the first message's id: ${refused.error ?? 'stored'}`);
+  console.log(`the first message is sent again, and the phone reads the first ${READ_COUNT}`);
+  const resent = await put(demo, `${friend},${uid}/messages/${first.id}`, first.text);
+  const readIds = messages.filter(({ isRead }) => isRead).map(({ id }) => id);
+  const receipt = await put(demo, `${uid}/receipts/${randomUUID()}`, readIds.join());
+
+  const sentAtMs = performance.now();
+  const waitFor = async (what: string, isDone: () => boolean): Promise<void> => {
+    while (!isDone() && performance.now() < sentAtMs + CATCH_UP_LIMIT_MS) await sleep(RETRY_AFTER_MS, undefined, { signal });
+    console.log(`after ${((performance.now() - sentAtMs) / 1000).toFixed(1)} s: ${what}`);
+  };
+  await waitFor('the phone shows the last record', () => demo.phone.unread.every(({ id }) => id !== first.id));
+  const hasPassed = ({ cursor }: Device, { seq = '0' }: Answer): boolean => cursor >= BigInt(seq);
+  await waitFor(
+    'every cursor has passed it',
+    () => hasPassed(demo.phone, receipt) && hasPassed(demo.tablet, receipt) && hasPassed(demo.laptop, resent),
+  );
+  return messages;
+}
+
+/** Sends several messages at a time. `event` happens half way. */
+async function sendAll(demo: Demo, messages: readonly Planned[], event?: () => Promise<void>): Promise<void> {
+  const unsent = messages.entries();
   const sendInTurn = async (): Promise<void> => {
-    for (const [index, text] of unsent) {
-      if (index === Math.floor(demo.texts.length / 2)) await crash(demo);
-      sent.push(await send(demo, text));
+    for (const [index, message] of unsent) {
+      if (index === Math.floor(messages.length / 2)) await event?.();
+      const { seq = '0' } = await put(demo, `${message.uids.join()}/messages/${message.id}`, message.text);
+      message.seq = BigInt(seq);
     }
   };
   await Promise.all(Array.from({ length: SENDING_MAX }, sendInTurn));
-  const last = sent.reduce((max, { seq }) => (seq > max ? seq : max), 0n);
-  console.log(`all sent, up to number ${last}; waiting for the devices`);
-  const deadlineMs = performance.now() + CATCH_UP_LIMIT_MS;
-  while (devices.some(({ cursor }) => cursor < last) && performance.now() < deadlineMs)
-    await sleep(RETRY_AFTER_MS, undefined, { signal: demo.signal });
-  return sent;
 }
 
 /** Every attempt has the same id, because a server may die after it has stored the message. */
-function send({ servers, uid, signal }: Demo, text: string): Promise<Message> {
-  const id = randomUUID();
+function put({ servers, signal }: Demo, path: string, body: string): Promise<Answer> {
   return servers.call(async (url) => {
-    const response = await request(`${url}/inboxes/${uid}/messages/${id}`, { method: 'PUT', body: text });
-    const { seq } = (await response.json()) as { seq: string };
-    return { id, seq: BigInt(seq), text };
+    const response = await fetch(`${url}/inboxes/${path}`, { method: 'PUT', body });
+    if (!response.ok && response.status !== 409) throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
+    return (await response.json()) as Answer;
   }, signal);
 }
 
 async function crash({ client, servers, uid, kill, signal }: Demo): Promise<void> {
   console.log('half way: kill -9 of server 1');
-  servers.kill(0);
+  await servers.stop(0, 'SIGKILL');
   if (kill !== undefined) {
     const { name, pid } = kill === 'auto' ? await pidOfOwner(client, uid) : { name: 'process', pid: kill };
     console.log(`half way: kill -9 of ${name} (pid ${pid})`);
@@ -155,9 +211,11 @@ async function crash({ client, servers, uid, kill, signal }: Demo): Promise<void
   await servers.start(0);
 }
 
-function report(devices: readonly Device[], sent: readonly Message[]): number {
-  for (const { name, messages } of devices) console.log(`${name}: ${messages.length} messages`);
-  const problems = devices.flatMap((device) => findProblems(device, sent));
+function report({ phone, tablet, laptop, friend }: Demo, sent: readonly Planned[]): number {
+  console.log(`unread: ${phone.unread.length} on the phone, ${tablet.unread.length} on the tablet`);
+  for (const { name, messages } of [laptop, phone, tablet]) console.log(`${name}: ${messages.length} messages`);
+  const toFriend = sent.filter(({ uids }) => uids.includes(friend)).map((message) => ({ ...message, isRead: false }));
+  const problems = [...findProblems([phone, tablet], sent), ...findProblems([laptop], toFriend)];
   for (const problem of problems.slice(0, 3)) console.log(`WRONG: ${problem}`);
   console.log(problems.length === 0 ? 'OK: every device holds every message once, in order.' : `FAILED: ${problems.length} problems.`);
   return problems.length === 0 ? 0 : 1;
@@ -182,7 +240,8 @@ function parseSettings(args: string[]): Settings {
   const lines = values.input === undefined ? undefined : readLines(values.input);
   if (values.kill !== undefined && values.kill !== 'auto') throw new Error(`--kill must be auto, got '${values.kill}'; for a pid use --kill-pid`);
   if (values.kill !== undefined && values['kill-pid'] !== undefined) throw new Error('--kill and --kill-pid exclude each other');
-  if (values.postgres !== undefined && !isPostgresUrl(values.postgres)) throw new Error('--postgres must be a URL that begins with postgresql://');
+  if (values.postgres !== undefined && !/^postgres(ql)?:\/\//.test(values.postgres))
+    throw new Error('--postgres must be a URL that begins with postgresql://');
   return {
     postgres: values.postgres,
     isPlain: values.plain,

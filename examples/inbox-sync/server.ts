@@ -4,55 +4,75 @@ import type { AddressInfo } from 'node:net';
 import { text as readText } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient, SeqError } from 'seqsvr/client';
-import { type Inbox, inboxOf, plainInboxOf } from './inbox.js';
-import { openStore, type Store } from './store.js';
+import { openFolder } from './folder-store.js';
+import { type Inboxes, inboxesOf, plainInboxesOf } from './inbox.js';
+import { IdConflict, openPostgres, type Store } from './store.js';
 
 /** Longer than the takeover of a dead AllocSvr's sections. */
 const CALL_TIMEOUT_MS = 10_000;
 const TEXT_BYTES_MAX = 65_536;
 /** Each insert is delayed by up to this long, as in a busy database, so that writers overtake each other. */
 const INSERT_DELAY_MAX_MS = 30;
-const PATH = /^\/inboxes\/(\d{1,20})\/(?:messages\/([\w-]{1,64})|(messages|events)(?:\?after=(\d{1,19}))?)$/;
+const SEND = /^PUT \/inboxes\/(\d{1,20}(?:,\d{1,20})*)\/(messages|receipts)\/([\w-]{1,64})$/;
+const READ = /^GET \/inboxes\/(\d{1,20})\/(messages|events)(?:\?after=(\d{1,19}))?$/;
 
 /** The first message from the parent process. The server answers with its URL. */
 export interface ServerSettings {
   readonly endpoints: string[];
-  readonly location: string;
+  readonly location: { readonly postgres: string } | { readonly folder: string };
   readonly isPlain: boolean;
 }
 
 async function serve({ endpoints, location, isPlain }: ServerSettings): Promise<string> {
   const client = await SeqClient.connect({ endpoints, timeoutMs: CALL_TIMEOUT_MS });
-  const store = delayed(await openStore(location));
-  const open = (uid: bigint): Inbox => (isPlain ? plainInboxOf : inboxOf)({ client, store, uid });
+  const store = delayed('postgres' in location ? await openPostgres(location.postgres) : openFolder(location.folder));
+  const inboxes = (isPlain ? plainInboxesOf : inboxesOf)(client, store);
   const server = createServer((request, response) => {
-    handle(request, response, open).catch((error: unknown) => {
+    handle(request, response, inboxes).catch((error: unknown) => {
       if (response.headersSent) response.destroy();
-      else reply(response, error instanceof SeqError && error.code === 'INVALID_ARGUMENT' ? 400 : 503, { error: String(error) });
+      else reply(response, statusOf(error), { error: String(error) });
     });
   });
+  const shutDown = async (): Promise<void> => {
+    server.close();
+    // Close the client BEFORE the database: running writes commit and settle, so that no reader waits for them.
+    await client.close();
+    await store.close();
+    process.exit();
+  };
+  process.once('SIGTERM', () => void shutDown());
   await once(server.listen(0, '127.0.0.1'), 'listening');
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-async function handle(request: IncomingMessage, response: ServerResponse, open: (uid: bigint) => Inbox): Promise<void> {
-  const [, uid, id, resource, after = '0'] = PATH.exec(request.url ?? '') ?? [];
-  if (uid === undefined || request.method !== (id === undefined ? 'GET' : 'PUT')) return reply(response, 404, { error: 'no such route' });
-  const inbox = open(BigInt(uid));
-  if (id !== undefined) {
+async function handle(request: IncomingMessage, response: ServerResponse, inboxes: Inboxes): Promise<void> {
+  const line = `${request.method} ${request.url}`;
+  const [, recipients, collection, id = ''] = SEND.exec(line) ?? [];
+  if (recipients !== undefined) {
     const sizeBytes = Number(request.headers['content-length'] ?? Number.POSITIVE_INFINITY);
     if (sizeBytes > TEXT_BYTES_MAX) return reply(response, 413, { error: `Content-Length must be at most ${TEXT_BYTES_MAX}` });
-    return reply(response, 200, { seq: await inbox.send({ id, text: await readText(request) }) });
+    const uids = [...new Set(recipients.split(',').map(BigInt))];
+    const [seq] = await inboxes.send(uids, { id, type: collection === 'receipts' ? 'receipt' : 'text', text: await readText(request) });
+    return reply(response, 200, { seq });
   }
+  const [, uid, resource, after = '0'] = READ.exec(line) ?? [];
+  if (uid === undefined) return reply(response, 404, { error: 'no such route' });
   const closed = new AbortController();
   const { signal } = closed;
   response.on('close', () => closed.abort());
-  if (resource === 'messages') return reply(response, 200, await inbox.sync(BigInt(after), signal));
-  response.writeHead(200, { 'content-type': 'text/event-stream' }).flushHeaders();
-  for await (const page of inbox.push(BigInt(after), signal)) {
+  if (resource === 'messages') return reply(response, 200, await inboxes.sync(BigInt(uid), BigInt(after), signal));
+  // The headers leave with the first page, so that a wrong cursor still gets its status.
+  response.setHeader('content-type', 'text/event-stream');
+  for await (const page of inboxes.push(BigInt(uid), BigInt(after), signal)) {
     if (!response.write(`data: ${toJson(page)}\n\n`)) await once(response, 'drain', { signal });
   }
   response.end();
+}
+
+function statusOf(error: unknown): number {
+  if (error instanceof IdConflict) return 409;
+  if (error instanceof SeqError && error.code === 'OUT_OF_RANGE') return 410;
+  return error instanceof SeqError && error.code === 'INVALID_ARGUMENT' ? 400 : 503;
 }
 
 function reply(response: ServerResponse, status: number, body: object): void {
@@ -65,7 +85,7 @@ function toJson(body: object): string {
 }
 
 function delayed(store: Store): Store {
-  return { ...store, put: (uid, message) => sleep(Math.random() * INSERT_DELAY_MAX_MS).then(() => store.put(uid, message)) };
+  return { ...store, put: (draft, to) => sleep(Math.random() * INSERT_DELAY_MAX_MS).then(() => store.put(draft, to)) };
 }
 
 process.on('disconnect', () => process.exit());

@@ -1,11 +1,18 @@
-import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { RolledBack } from 'seqsvr/client';
 
-export interface Message {
-  /** Chosen by the sender, and the same in every retry: letters, digits and hyphens. */
+export interface Draft {
+  /** Chosen by the sender, and the same in every resend: letters, digits and hyphens. */
   readonly id: string;
-  readonly seq: bigint;
+  /** A receipt goes to the user's own inbox. Its text lists the ids of messages that the user has read, with commas between them. */
+  readonly type: 'text' | 'receipt';
   readonly text: string;
+}
+
+export interface Message extends Draft {
+  /** Its number for syncing. A resend raises it, because devices may have passed the first one. */
+  readonly seq: bigint;
+  /** The number under which it was first stored. Devices sort by it, so a resend does not reorder the conversation. */
+  readonly place: bigint;
 }
 
 /** The numbers in (after, upTo]. */
@@ -14,70 +21,55 @@ export interface Range {
   readonly upTo: bigint;
 }
 
-/** The messages of all users, shared by all servers. It needs no lock and no transaction. */
+/** The messages of all users, shared by all servers. */
 export interface Store {
-  /** Resolves once every later read sees the message. If an id is stored twice, the higher number counts. */
-  put(uid: bigint, message: Message): Promise<void>;
-  /** Returns the first `limit` messages of the range, in order. */
+  /** Stores the message in one transaction, under `seqs[i]` for `uids[i]`. Throws RolledBack only if it certainly stored nothing. */
+  put(draft: Draft, to: { readonly uids: readonly bigint[]; readonly seqs: readonly bigint[] }): Promise<void>;
+  /** Returns the first `limit` messages of the range, in the order of `seq`. */
   read(uid: bigint, range: Range & { readonly limit: number }): Promise<Message[]>;
   close(): Promise<void>;
 }
 
-/** `location` is a PostgreSQL URL or a folder. */
-export async function openStore(location: string): Promise<Store> {
-  return isPostgresUrl(location) ? openPostgres(location) : openFolder(location);
-}
+/** A recipient has another message with this id. */
+export class IdConflict extends Error {}
 
-export function isPostgresUrl(location: string): boolean {
-  return /^postgres(ql)?:\/\//.test(location);
-}
+const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_entries (
+  uid numeric(20), id text, seq bigint NOT NULL, place bigint NOT NULL, type text NOT NULL, text text NOT NULL,
+  PRIMARY KEY (uid, id), UNIQUE (uid, seq))`;
+/** GREATEST keeps a delayed attempt from moving the message back behind a cursor. ORDER BY keeps two resends from deadlocking. */
+const UPSERT = `INSERT INTO inbox_entries AS old
+  SELECT uid, $3, seq, seq, $4, $5 FROM unnest($1::numeric[], $2::bigint[]) AS taken (uid, seq) ORDER BY uid
+  ON CONFLICT (uid, id) DO UPDATE SET seq = GREATEST(old.seq, excluded.seq) WHERE (old.type, old.text) = (excluded.type, excluded.text)`;
+const SELECT = 'SELECT id, type, text, seq, place FROM inbox_entries WHERE uid = $1 AND seq > $2 AND seq <= $3 ORDER BY seq LIMIT $4';
 
-/** One file for each number, as in a maildir. It survives kill -9, but not a power cut, because nothing is synced. */
-function openFolder(root: string): Store {
-  const folderOf = async (uid: bigint): Promise<string> => {
-    const folder = join(root, String(uid));
-    await mkdir(folder, { recursive: true });
-    return folder;
-  };
-  return {
-    async put(uid, { id, seq, text }) {
-      const path = join(await folderOf(uid), String(seq));
-      await writeFile(`${path}.new`, JSON.stringify({ id, text }));
-      await rename(`${path}.new`, path);
-    },
-    async read(uid, { after, upTo, limit }) {
-      const folder = await folderOf(uid);
-      const stored = (await readdir(folder)).filter((name) => /^\d+$/.test(name)).map(BigInt);
-      const wanted = stored.filter((seq) => seq > after && seq <= upTo).sort((one, other) => Number(one - other));
-      const messages: Message[] = [];
-      for (const seq of wanted.slice(0, limit)) {
-        messages.push({ ...(JSON.parse(await readFile(join(folder, String(seq)), 'utf8')) as Omit<Message, 'seq'>), seq });
-      }
-      return messages;
-    },
-    close: () => Promise.resolve(),
-  };
-}
-
-const SCHEMA = `CREATE TABLE IF NOT EXISTS inbox_messages (
-  uid numeric(20), id text, seq bigint NOT NULL, text text NOT NULL, PRIMARY KEY (uid, id), UNIQUE (uid, seq))`;
-/** The condition keeps a delayed first attempt from moving the message back behind a cursor. */
-const UPSERT = `INSERT INTO inbox_messages VALUES ($1, $2, $3, $4)
-  ON CONFLICT (uid, id) DO UPDATE SET seq = excluded.seq WHERE inbox_messages.seq < excluded.seq`;
-const SELECT = 'SELECT id, seq, text FROM inbox_messages WHERE uid = $1 AND seq > $2 AND seq <= $3 ORDER BY seq LIMIT $4';
-
-async function openPostgres(connectionString: string): Promise<Store> {
+export async function openPostgres(connectionString: string): Promise<Store> {
   const { Pool } = await import('pg');
   const pool = new Pool({ connectionString });
-  pool.on('error', (error) => console.error(`an idle connection to PostgreSQL failed: ${error.message}`));
+  const warn = (error: Error): void => console.error(`a connection to PostgreSQL failed: ${error.message}`);
+  pool.on('error', warn).on('connect', (db) => db.on('error', warn));
   await pool.query(SCHEMA);
   return {
-    async put(uid, { id, seq, text }) {
-      await pool.query(UPSERT, [uid, id, seq, text]);
+    async put({ id, type, text }, { uids, seqs }) {
+      const db = await pool.connect();
+      try {
+        try {
+          await db.query('BEGIN');
+          const { rowCount } = await db.query(UPSERT, [uids, seqs, id, type, text]);
+          if (rowCount !== uids.length) throw new IdConflict(`another message has the id ${id}`);
+        } catch (cause) {
+          // Only a ROLLBACK that has succeeded frees the numbers.
+          await db.query('ROLLBACK');
+          throw new RolledBack(cause);
+        }
+        // A COMMIT that fails may still take effect, so its error is never a RolledBack.
+        await db.query('COMMIT');
+      } finally {
+        db.release();
+      }
     },
     async read(uid, { after, upTo, limit }) {
-      const { rows } = await pool.query<Record<keyof Message, string>>(SELECT, [uid, after, upTo, limit]);
-      return rows.map((row) => ({ ...row, seq: BigInt(row.seq) }));
+      const { rows } = await pool.query<Draft & { seq: string; place: string }>(SELECT, [uid, after, upTo, limit]);
+      return rows.map((row) => ({ ...row, seq: BigInt(row.seq), place: BigInt(row.place) }));
     },
     close: () => pool.end(),
   };

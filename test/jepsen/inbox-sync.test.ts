@@ -49,5 +49,7 @@ describe('examples/inbox-sync on a real cluster', function () {
 
 function expectDelivered({ code, stdout, stderr }: Ran): void {
   expect([code, stderr], stdout).to.deep.equal([0, '']);
+  expect(stdout).to.include('another message has the id');
+  expect(stdout).to.include("unread: 290 on the phone, 290 on the tablet\na friend's laptop (push): 100 messages\n");
   expect(stdout).to.include('phone (push): 300 messages\ntablet (long poll): 300 messages\nOK:');
 }
