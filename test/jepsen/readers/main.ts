@@ -1,22 +1,30 @@
 import { parseArgs } from 'node:util';
-import { stableAfterMsOf } from '../../../src/model/stable.js';
+import { DEFAULT_WRITE_TIMEOUT_MS, stableAfterMsOf } from '../../../src/model/stable.js';
 import { CALLER_COUNT, callWhile, memoryOf, prepareMetered, rateOf } from '../../bench/metered-cluster.js';
 import type { TestCluster } from '../cluster.js';
 import { pause } from '../until.js';
 import { READER_COUNT, runLoad, showLoad, WRITER_COUNT } from './load.js';
-import { connect, COUNTER_COUNT, ownerOfFirst, startCluster } from './service.js';
-import { measureRollingRestart, measureTrail, quantileOf } from './trail.js';
+import { compareSends } from './sends.js';
+import { connect, COUNTER_COUNT, startCluster } from './service.js';
+import { measureStalls, STALLS } from './stalls.js';
+import { measureTrail, quantileOf } from './trail.js';
 
 const USAGE = `Usage: npm run readers -- [options]
 
-Runs ${WRITER_COUNT} writer processes and ${READER_COUNT} readers on a real cluster through crashes, drains and pauses, and prints what
-readers miss and how far they trail. Exits with 1 if write() and follow() miss a record, or if the control misses none.
+Measures on real clusters with default settings how long readers wait, what they miss, and how fast messages are sent.
+Exits with 1 if write() and follow() miss a record, if a wait exceeds its goal, or if the control misses no record.
 
-  --records N             the least number of records in each load (default 100000)
-  --only PART,...         of load, control, trail, crash, restart, cost (default: all)
-  --write-timeout-ms N    the cluster's write timeout (default 1000)
-  --seconds N             the length of each timed measurement (default 20)
+  --only PART,...         the parts to run (default: all)
+      table               the time from commit to the reader. Its rows: ${Object.keys(STALLS).join(', ')}
+      load, control       ${WRITER_COUNT} writer processes and ${READER_COUNT} readers through crashes, drains and pauses; the same with plain next
+      sends               whole sends beside a counter row with NOTIFY, if PostgreSQL is installed
+      trail, cost         the delay of readers beside that of current(); the memory and rate of writes
+  --records N             the least number of records in the load (default 1000000)
+  --write-timeout-ms N    the cluster's write timeout (default ${DEFAULT_WRITE_TIMEOUT_MS})
+  --seconds N             the length of each timed measurement (default 5)
   --seed N                for the writers' choices (default 1)`;
+/** Plain numbers lose records at once, and without a fault. */
+const CONTROL_RECORD_COUNT = 10_000;
 const RESERVATION_COUNT = 50_000;
 const RATE_UID_COUNT = 10_000;
 
@@ -37,7 +45,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     return result.missedCount === 0;
   }),
   control: onCluster(async (cluster, settings) => {
-    const result = await runLoad(cluster, { ...settings, isPlain: true, hasFaults: true });
+    const result = await runLoad(cluster, {
+      ...settings,
+      recordCount: Math.min(settings.recordCount, CONTROL_RECORD_COUNT),
+      isPlain: true,
+      hasFaults: false,
+    });
     console.log(`plain next: ${showLoad(result)}`);
     return result.missedCount > 0;
   }),
@@ -55,24 +68,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     }
     return missedCount === 0;
   }),
-  crash: onCluster(async (cluster, settings) => {
-    await using client = await connect(cluster.endpoints);
-    const during = async (): Promise<void> => {
-      await pause(500);
-      await cluster.kill(await ownerOfFirst(client));
-      await client.current(0);
-      await pause(2 * settings.writeTimeoutMs);
-    };
-    const { trailsMs, writesMs, missedCount } = await measureTrail(cluster, { callerCount: COUNTER_COUNT, pauseMs: 10, during });
-    const goal = `the takeover, ${ms(writesMs, 1)}, and the stretched write timeout, ${stableAfterMsOf(settings)} ms`;
-    console.log(`after kill -9: stable trails by up to ${ms(trailsMs, 1)} (goal: at most ${goal}); ${missedCount} missed`);
-    return missedCount === 0;
-  }),
-  restart: onCluster(async (cluster) => {
-    const { silencesMs, writesMs, missedCount } = await measureRollingRestart(cluster);
-    console.log(`rolling restart: longest time without news ${ms(silencesMs, 1)}; ${missedCount} of ${writesMs.length} missed`);
-    return missedCount === 0;
-  }),
+  sends: compareSends,
   cost: measureCost,
 };
 
@@ -127,10 +123,10 @@ function refuse(message: string): never {
 async function main(): Promise<void> {
   const { values } = parseArgs({
     options: {
-      records: { type: 'string', default: '100000' },
-      only: { type: 'string', default: Object.keys(PARTS).join() },
-      'write-timeout-ms': { type: 'string', default: '1000' },
-      seconds: { type: 'string', default: '20' },
+      records: { type: 'string', default: '1000000' },
+      only: { type: 'string', default: ['table', ...Object.keys(PARTS)].join() },
+      'write-timeout-ms': { type: 'string', default: String(DEFAULT_WRITE_TIMEOUT_MS) },
+      seconds: { type: 'string', default: '5' },
       seed: { type: 'string', default: '1' },
       help: { type: 'boolean', default: false },
     },
@@ -144,7 +140,10 @@ async function main(): Promise<void> {
     measureMs: 1000 * whole('seconds'),
     seed: whole('seed'),
   };
-  const parts = values.only.split(',').map((name) => PARTS[name] ?? refuse(`--only has no part called '${name}'`));
+  const names = values.only.split(',').flatMap((name) => (name === 'table' ? Object.keys(STALLS) : name));
+  const rows = Object.keys(STALLS).filter((name) => names.includes(name));
+  const parts = names.filter((name) => !rows.includes(name)).map((name) => PARTS[name] ?? refuse(`--only has no part called '${name}'`));
+  if (rows.length > 0) parts.unshift(() => measureStalls(rows, { ...settings, stableAfterMs: stableAfterMsOf(settings) }));
   for (const part of parts) if (!(await part(settings))) process.exitCode = 1;
 }
 

@@ -1,4 +1,5 @@
 import { type Counter, SeqClient } from '../../../src/client/client.js';
+import { DEFAULT_WRITE_TIMEOUT_MS } from '../../../src/model/stable.js';
 import { TestCluster } from '../cluster.js';
 import { pause } from '../until.js';
 
@@ -10,7 +11,12 @@ const POLL_EVERY_MS = 10;
 
 export function startCluster(writeTimeoutMs: number): Promise<TestCluster> {
   const geometry = { firstUid: 0, lastUid: COUNTER_COUNT * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
-  return TestCluster.start({ storeConfig: { geometry, writeTimeout: `${writeTimeoutMs}ms` } });
+  return TestCluster.start({ storeConfig: { geometry, ...writeTimeoutConfig(writeTimeoutMs) } });
+}
+
+/** The stores' config for a write timeout. It is empty for the default. */
+export function writeTimeoutConfig(writeTimeoutMs: number): { readonly writeTimeout?: string } {
+  return writeTimeoutMs === DEFAULT_WRITE_TIMEOUT_MS ? {} : { writeTimeout: `${writeTimeoutMs}ms` };
 }
 
 export function connect(endpoints: readonly string[]): Promise<SeqClient> {
@@ -54,9 +60,14 @@ export class Table {
     return this.#seqs.slice(this.#countUpTo(after), this.#countUpTo(upTo));
   }
 
-  /** Searches from the end, where all the work is. */
   #countUpTo(seq: number): number {
-    return this.#seqs.findLastIndex((each) => each <= seq) + 1;
+    let [low, high] = [0, this.#seqs.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.#seqs[middle]! <= seq) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
 }
 

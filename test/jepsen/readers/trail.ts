@@ -10,8 +10,6 @@ interface TrailOptions {
   /** Callers that write, spread over the counters, and the pause of each between two writes. */
   readonly callerCount: number;
   readonly pauseMs: number;
-  /** An insert takes a random time up to this. By default it takes none. */
-  readonly insertMaxMs?: number;
   /** The measurement lasts as long as this does. */
   readonly during: () => Promise<unknown>;
 }
@@ -19,19 +17,16 @@ interface TrailOptions {
 export interface Trail {
   /** For each record, the time from its insert until its reader had it. */
   readonly trailsMs: number[];
-  readonly writesMs: number[];
   readonly currentsMs: number[];
-  /** The times between two reads that brought a reader records. */
-  readonly silencesMs: number[];
   missedCount: number;
 }
 
 /** Measures how far readers trail their writers. The readers have a client of their own. */
-export async function measureTrail(cluster: TestCluster, { callerCount, pauseMs, insertMaxMs = 0, during }: TrailOptions): Promise<Trail> {
+export async function measureTrail(cluster: TestCluster, { callerCount, pauseMs, during }: TrailOptions): Promise<Trail> {
   await using writing = await connect(cluster.endpoints);
   await using reading = await connect(cluster.endpoints);
-  const trail: Trail = { trailsMs: [], writesMs: [], currentsMs: [], silencesMs: [], missedCount: 0 };
-  const feeds = Array.from({ length: COUNTER_COUNT }, (_, at) => timedFeed(counterAt(writing, at), trail, insertMaxMs));
+  const trail: Trail = { trailsMs: [], currentsMs: [], missedCount: 0 };
+  const feeds = Array.from({ length: COUNTER_COUNT }, (_, at) => timedFeed(counterAt(writing, at), trail));
   const done = new AbortController();
   const following = feeds.map(({ reader }, at) => reader.follow(counterAt(reading, at), done.signal));
   const catchUp = () => until('every reader catches up', CATCH_UP_LIMIT_MS, () => feeds.every(({ reader }) => reader.isCaughtUp) || undefined);
@@ -41,17 +36,17 @@ export async function measureTrail(cluster: TestCluster, { callerCount, pauseMs,
   trail.trailsMs.length = 0;
 
   const over = new AbortController();
-  const repeat = async (call: () => Promise<unknown>, { everyMs, timesMs }: { everyMs: number; timesMs: number[] }): Promise<void> => {
+  const repeat = async (call: () => Promise<unknown>, { everyMs, timesMs }: { everyMs: number; timesMs?: number[] }): Promise<void> => {
     await pause(Math.random() * everyMs);
     while (!over.signal.aborted) {
       if (everyMs > 0) await pause(everyMs);
       const startMs = performance.now();
       await call();
-      timesMs.push(performance.now() - startMs);
+      timesMs?.push(performance.now() - startMs);
     }
   };
   await Promise.all([
-    ...Array.from({ length: callerCount }, (_, at) => repeat(feeds[at % COUNTER_COUNT]!.write, { everyMs: pauseMs, timesMs: trail.writesMs })),
+    ...Array.from({ length: callerCount }, (_, at) => repeat(feeds[at % COUNTER_COUNT]!.write, { everyMs: pauseMs })),
     repeat(() => counterAt(writing, 0).current(), { everyMs: CURRENT_EVERY_MS, timesMs: trail.currentsMs }),
     during().finally(() => over.abort()),
   ]);
@@ -62,40 +57,19 @@ export async function measureTrail(cluster: TestCluster, { callerCount, pauseMs,
   return trail;
 }
 
-/** Restarts every node in turn, under writers that overtake each other. */
-export function measureRollingRestart(cluster: TestCluster): Promise<Trail> {
-  const during = async (): Promise<void> => {
-    for (const name of [...cluster.storeNames, ...cluster.allocNames]) {
-      await cluster.stop(name);
-      await cluster.startAll();
-    }
-  };
-  return measureTrail(cluster, { callerCount: 2 * COUNTER_COUNT, pauseMs: 20, during, insertMaxMs: 30 });
-}
-
 /** `share` is in (0, 1]. */
 export function quantileOf(values: readonly number[], share: number): number {
   return Float64Array.from(values).sort()[Math.ceil(values.length * share) - 1] ?? Number.NaN;
 }
 
-function timedFeed(
-  counter: Counter,
-  { trailsMs, silencesMs }: Trail,
-  insertMaxMs: number,
-): { readonly reader: Reader; readonly write: () => Promise<void> } {
+function timedFeed(counter: Counter, { trailsMs }: Trail): { readonly reader: Reader; readonly write: () => Promise<void> } {
   const table = new Table();
   const insertedAtMs = new Map<number, number>();
-  let readCount = 0;
-  let readAtMs = 0;
   const reader = new Reader(table, (seqs) => {
     const nowMs = performance.now();
     for (const seq of seqs) trailsMs.push(nowMs - insertedAtMs.get(seq)!);
-    // The first read precedes the measurement.
-    if (++readCount > 2) silencesMs.push(nowMs - readAtMs);
-    readAtMs = nowMs;
   });
-  const insert = async (seq: bigint): Promise<void> => {
-    if (insertMaxMs > 0) await pause(Math.random() * insertMaxMs);
+  const insert = (seq: bigint): void => {
     table.insert(Number(seq));
     insertedAtMs.set(Number(seq), performance.now());
   };

@@ -1,5 +1,6 @@
 import { getPriority, setPriority } from 'node:os';
 import { SeqError } from '../../../src/base/errors.js';
+import { type Counter, RolledBack } from '../../../src/client/client.js';
 import { SeededRandom } from '../../unit/seeded-random.js';
 import { pause } from '../until.js';
 import { connect, COUNTER_COUNT, counterAt, machineMs } from './service.js';
@@ -11,6 +12,9 @@ const INSERT_MAX_MS = 30;
 /** Only these first counters have slow inserts. On the others a cursor stays close behind the writers. */
 const SLOW_COUNTER_COUNT = 4;
 const SLOW_SHARE = 0.002;
+const ROLLBACK_SHARE = 0.02;
+/** The share of writes that go to a counter and its neighbour in one call. */
+const PAIR_SHARE = 0.1;
 
 /** The argument of a writer process, as JSON. */
 export interface WriterSettings {
@@ -29,6 +33,7 @@ export type WriterMessage =
 const { endpoints, writeTimeoutMs, isPlain, seed } = JSON.parse(process.argv[2]!) as WriterSettings;
 const random = new SeededRandom(seed);
 const confirmations: (() => void)[] = [];
+const rollback = new Error('the transaction was rolled back');
 const outbox: WriterMessage[] = [];
 process.on('disconnect', () => process.exit());
 process.on('message', (callers: number[]) => {
@@ -41,8 +46,10 @@ await Promise.all(Array.from({ length: CALLER_COUNT }, (_, caller) => writeForEv
 async function writeForEver(caller: number): Promise<never> {
   for (;;) {
     try {
-      await writeOne(caller, random.below(COUNTER_COUNT));
+      const counter = random.below(COUNTER_COUNT);
+      await writeOne(caller, !isPlain && random.chance(PAIR_SHARE) ? [counter, counter ^ 1] : [counter]);
     } catch (error) {
+      if (error === rollback) continue;
       if (!SeqError.is(error)) throw error;
       send({ type: 'failed' });
       await pause(INSERT_MAX_MS);
@@ -50,22 +57,35 @@ async function writeForEver(caller: number): Promise<never> {
   }
 }
 
-async function writeOne(caller: number, counter: number): Promise<void> {
+async function writeOne(caller: number, counters: readonly number[]): Promise<void> {
   const askedAtMs = machineMs();
-  let insertCount = 0;
+  const inserted = counters.map(() => new Set<bigint>());
   // It ignores the signal of write(), like a database that cannot be interrupted.
-  const insert = async (seq: bigint): Promise<bigint> => {
-    const isSlow = counter < SLOW_COUNTER_COUNT && random.chance(SLOW_SHARE);
+  const insert = async (seqs: readonly bigint[]): Promise<readonly bigint[]> => {
+    const isSlow = counters[0]! < SLOW_COUNTER_COUNT && random.chance(SLOW_SHARE);
     await pause(random.below(isSlow ? 2 * writeTimeoutMs : INSERT_MAX_MS));
-    insertCount += 1;
-    await new Promise<void>((resolve) => {
-      confirmations[caller] = resolve;
-      send({ type: 'insert', caller, counter, seq: Number(seq), askedAtMs });
-    });
-    return seq;
+    if (!isPlain && random.chance(ROLLBACK_SHARE)) throw new RolledBack(rollback);
+    for (const [at, seq] of seqs.entries()) {
+      // A further round repeats the numbers that were in time.
+      if (inserted[at]!.has(seq)) continue;
+      inserted[at]!.add(seq);
+      await new Promise<void>((resolve) => {
+        confirmations[caller] = resolve;
+        send({ type: 'insert', caller, counter: counters[at]!, seq: Number(seq), askedAtMs });
+      });
+    }
+    return seqs;
   };
-  const seq = await (isPlain ? counterAt(client, counter).next().then(insert) : counterAt(client, counter).write(insert));
-  send({ type: 'written', counter, seq: Number(seq), insertCount });
+  const seqs = await write(
+    counters.map((counter) => counterAt(client, counter)),
+    insert,
+  );
+  for (const [at, seq] of seqs.entries()) send({ type: 'written', counter: counters[at]!, seq: Number(seq), insertCount: inserted[at]!.size });
+}
+
+async function write(counters: readonly Counter[], insert: (seqs: readonly bigint[]) => Promise<readonly bigint[]>): Promise<readonly bigint[]> {
+  if (counters.length > 1) return client.writeMany(counters, insert);
+  return isPlain ? insert([await counters[0]!.next()]) : [await counters[0]!.write((seq) => insert([seq]))];
 }
 
 function send(message: WriterMessage): void {

@@ -1,0 +1,139 @@
+import { SeqError } from '../../../src/base/errors.js';
+import { type Counter, SeqClient } from '../../../src/client/client.js';
+import { pause, until } from '../until.js';
+
+export const INBOX_COUNT = 1_000;
+/** Spreads the inboxes over the default range of uids, and so over all AllocSvrs. */
+const UID_STEP = 4_000_000;
+const WRITES_PER_SECOND = 500;
+const INSERT_MAX_MS = 30;
+const CATCH_UP_LIMIT_MS = 90_000;
+
+/** One committed record, and when the readers had it. */
+export interface Delivery {
+  readonly inbox: number;
+  readonly seq: bigint;
+  readonly committedAtMs: number;
+  /** When it was in a stable range. */
+  readAtMs?: number;
+  /** When a reader with `early` could show it. */
+  shownAtMs?: number;
+}
+
+/** Even inboxes are uids, and odd ones are keys. Each `family` is another 1,000 counters in the same sections. */
+export function inboxAt(client: SeqClient, index: number, family = 0): Counter {
+  return index % 2 === 0 ? client.uid(index * UID_STEP + family) : client.key(`inbox/${family}/${index}`);
+}
+
+/** Returns a uid in the section of an inbox. `slot` is below 100,000. */
+export function uidBeside(index: number, slot: number): number {
+  return index * UID_STEP + slot;
+}
+
+/** Calls `act` so many times a second until `during` ends, however long the calls take. Then waits for them. */
+export async function atRate(perSecond: number, during: () => Promise<unknown>, act: (count: number) => Promise<unknown>): Promise<void> {
+  const startMs = performance.now();
+  const calls: Promise<unknown>[] = [];
+  const failed = new AbortController();
+  const timer = setInterval(() => {
+    while (calls.length < ((performance.now() - startMs) * perSecond) / 1000)
+      calls.push(act(calls.length).catch((error: unknown) => failed.abort(error)));
+  }, 5);
+  await during().finally(() => clearInterval(timer));
+  await Promise.all(calls);
+  failed.signal.throwIfAborted();
+}
+
+/** The inboxes, with one client that writes, one that watches them all, and one that does so with `early`. All have default options. */
+export class Inboxes {
+  readonly writing: SeqClient;
+  /** Records whose write returned, and which a reader passed without getting them. */
+  missedCount = 0;
+  failedCount = 0;
+  readonly #readers: readonly Follower[];
+  /** The records whose write has returned since the last catchUp(). */
+  readonly #written: Delivery[] = [];
+
+  constructor(endpoints: readonly string[]) {
+    this.writing = SeqClient.lazy({ endpoints });
+    this.#readers = [new Follower(endpoints, 'readAtMs'), new Follower(endpoints, 'shownAtMs')];
+  }
+
+  /** Makes a record visible to the readers. */
+  commit(inbox: number, seq: bigint): Delivery {
+    const delivery = { inbox, seq, committedAtMs: performance.now() };
+    for (const { unread } of this.#readers) unread[inbox]!.add(delivery);
+    return delivery;
+  }
+
+  /** Says that the record's write has returned, so that every reader must get it. */
+  expect(delivery: Delivery): void {
+    this.#written.push(delivery);
+  }
+
+  async send(inbox: number): Promise<void> {
+    let delivery: Delivery | undefined;
+    try {
+      await inboxAt(this.writing, inbox).write(async (seq) => {
+        await pause(Math.random() * INSERT_MAX_MS);
+        delivery = this.commit(inbox, seq);
+      });
+      this.expect(delivery!);
+    } catch (error) {
+      if (!SeqError.is(error)) throw error;
+      this.failedCount += 1;
+    }
+  }
+
+  /** Sends to random inboxes until `during` ends, and returns those records. */
+  async sendDuring(during: () => Promise<unknown>): Promise<Delivery[]> {
+    await atRate(WRITES_PER_SECOND, during, () => this.send(Math.floor(Math.random() * INBOX_COUNT)));
+    return this.catchUp();
+  }
+
+  /** Waits until the readers have passed every written record, and returns the records since the last call. */
+  async catchUp(): Promise<Delivery[]> {
+    const written = this.#written.splice(0);
+    const isPassed = ({ inbox, seq }: Delivery): boolean => this.#readers.every(({ cursors }) => cursors[inbox]! >= seq);
+    await until('every reader catches up', CATCH_UP_LIMIT_MS, () => written.every(isPassed) || undefined);
+    this.missedCount += written.filter(({ readAtMs, shownAtMs }) => readAtMs === undefined || shownAtMs === undefined).length;
+    return written;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.writing.close(), ...this.#readers.map((reader) => reader.close())]);
+  }
+}
+
+class Follower {
+  readonly cursors = Array.from({ length: INBOX_COUNT }, () => 0n);
+  readonly unread = Array.from({ length: INBOX_COUNT }, () => new Set<Delivery>());
+  readonly #client: SeqClient;
+  readonly #following: Promise<void>;
+
+  constructor(endpoints: readonly string[], field: 'readAtMs' | 'shownAtMs') {
+    this.#client = SeqClient.lazy({ endpoints });
+    this.#following = this.#follow(field);
+  }
+
+  async close(): Promise<void> {
+    await this.#client.close();
+    await this.#following;
+  }
+
+  async #follow(field: 'readAtMs' | 'shownAtMs'): Promise<void> {
+    const indexes = new Map(this.cursors.map((_, inbox) => [inboxAt(this.#client, inbox), inbox]));
+    const counters = [...indexes.keys()].map((counter) => ({ counter, after: 0n }));
+    const watch = field === 'shownAtMs' ? this.#client.watch(counters, { early: true }) : this.#client.watch(counters);
+    for await (const range of watch) {
+      const inbox = indexes.get(range.counter)!;
+      const last = 'showUpTo' in range ? (range.showUpTo as bigint) : range.upTo;
+      for (const delivery of this.unread[inbox]!) {
+        if (delivery.seq <= range.after || delivery.seq > last) continue;
+        delivery[field] = performance.now();
+        this.unread[inbox]!.delete(delivery);
+      }
+      this.cursors[inbox] = range.upTo;
+    }
+  }
+}

@@ -1,0 +1,289 @@
+import { RolledBack, SeqClient, SeqError } from '../../../src/client/client.js';
+import { TestCluster } from '../cluster.js';
+import { Proxy } from '../proxy.js';
+import { pause, until } from '../until.js';
+import { atRate, type Delivery, INBOX_COUNT, inboxAt, Inboxes, uidBeside } from './inboxes.js';
+import { writeTimeoutConfig } from './service.js';
+import { quantileOf } from './trail.js';
+
+/** A reader that takes longer has stalled. */
+const GOAL_MS = 500;
+/** How long the writers go on after an event. */
+const TAIL_MS = 1_000;
+const WAIT_LIMIT_MS = 60_000;
+/** The other counters of inboxAt(). */
+const [IDLE_FAMILY, UNREAD_FAMILY] = [1, 2];
+const IDLE_READS_PER_SECOND = 100;
+const EVENTS_PER_SECOND = 200;
+const PLAIN_PER_SECOND = 30_000;
+const PLAIN_PER_CALL = 300;
+const GROUP_SIZE = 200;
+const GROUP_MESSAGE_COUNT = 100;
+/** Each way. It is far longer than the work of a call. */
+const NETWORK_DELAY_MS = 100;
+
+/** One cluster with its inboxes, which all rows share. */
+export interface Scene {
+  readonly cluster: TestCluster;
+  readonly inboxes: Inboxes;
+  /** How long readers wait for a number that is not settled. */
+  readonly stableAfterMs: number;
+}
+
+/** Each part prints its rows of the table. */
+export const STALLS: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
+  async quiet({ inboxes }) {
+    printTimes('Nothing happens', readTimes(await inboxes.sendDuring(() => pause(3 * TAIL_MS))));
+  },
+
+  async moves(scene) {
+    const { cluster } = scene;
+    await measureMove(scene, 'Drain', () => seqctl(cluster, 'alloc drain alloc-1'));
+    await measureMove(scene, 'Rebalance', async () => {
+      await seqctl(cluster, 'alloc resume alloc-1');
+      await seqctl(cluster, 'section rebalance --yes');
+      await cluster.untilServing();
+    });
+    await cluster.stop('alloc-2');
+    await measureMove(scene, 'A node returns', () => cluster.startAll());
+  },
+
+  restart: (scene) =>
+    measureMove(scene, 'Rolling restart', async () => {
+      for (const name of [...scene.cluster.storeNames, ...scene.cluster.allocNames]) {
+        await scene.cluster.stop(name);
+        await scene.cluster.startAll();
+      }
+    }),
+
+  async rollback({ inboxes }) {
+    const cause = new Error('the transaction was rolled back');
+    const timesMs = await measureNextMessage(inboxes, async (inbox) => {
+      const writing = inboxAt(inboxes.writing, inbox).write(() => Promise.reject(new RolledBack(cause)));
+      if ((await writing.catch((error: unknown) => error)) !== cause) throw new Error('write did not reject with the cause of the rollback');
+    });
+    printTimes('The message after a rollback', timesMs);
+  },
+
+  async abort({ cluster, inboxes }) {
+    const aborted = await measureNextMessage(inboxes, async (inbox) => {
+      const request = new AbortController();
+      const store = (seq: bigint): void => {
+        request.abort();
+        inboxes.commit(inbox, seq);
+      };
+      // Half of the signals fire while the number is on its way, and the others inside `store`.
+      if (inbox % 4 < 2) setImmediate(() => request.abort());
+      await inboxAt(inboxes.writing, inbox).write(store, { signal: request.signal }).catch(allow('ABORTED'));
+    });
+    printTimes("The message after a request's signal fired", aborted);
+
+    const client = await SeqClient.connect({ endpoints: cluster.endpoints });
+    const storing = new Set<number>();
+    const writes = everyInbox((inbox) => {
+      const store = async (seq: bigint, signal: AbortSignal): Promise<void> => {
+        storing.add(inbox);
+        await new Promise((resolve) => signal.addEventListener('abort', resolve));
+        await pause(20);
+        inboxes.commit(inbox, seq);
+      };
+      return inboxAt(client, inbox).write(store).catch(allow('CLOSED'));
+    });
+    await until('every write is storing', WAIT_LIMIT_MS, () => storing.size === INBOX_COUNT || undefined);
+    await Promise.all([client.close(), writes]);
+    printTimes('The message after a client was closed during a write', await measureNextMessage(inboxes, () => Promise.resolve()));
+  },
+
+  async first({ cluster, inboxes, stableAfterMs }) {
+    await using plain = await SeqClient.connect({ endpoints: cluster.endpoints });
+    await using reading = await SeqClient.connect({ endpoints: cluster.endpoints });
+    // The plain numbers go to random neighbours of the inboxes, so hardly any counter gets two.
+    const neighbour = (): number => uidBeside(Math.floor(Math.random() * INBOX_COUNT), 10 + Math.floor(Math.random() * 99_000));
+    const timesMs: number[] = [];
+    const readFirst = async (inbox: number): Promise<void> => {
+      const seq = await inboxAt(inboxes.writing, inbox, UNREAD_FAMILY).write(() => undefined);
+      const startMs = performance.now();
+      await inboxAt(reading, inbox, UNREAD_FAMILY).stable({ after: seq - 1n, waitMs: WAIT_LIMIT_MS });
+      timesMs.push(performance.now() - startMs);
+    };
+    let plainCount = 0;
+    const startMs = performance.now();
+    await atRate(
+      PLAIN_PER_SECOND / PLAIN_PER_CALL,
+      // The readers begin once the owners have as many plain numbers to remember as they will ever have.
+      () => pause(stableAfterMs).then(() => eachInTurn(readFirst)),
+      async () => {
+        const results = await plain.nextMany(Array.from({ length: PLAIN_PER_CALL }, neighbour));
+        plainCount += results.filter((result) => typeof result === 'bigint').length;
+      },
+    );
+    const rate = Math.round((1000 * plainCount) / (performance.now() - startMs));
+    const waitCount = timesMs.filter((ms) => ms > GOAL_MS).length;
+    const row = `A first reader beside ${rate.toLocaleString('en')} plain numbers a second`;
+    printRow(row, `${waitCount} of ${timesMs.length} wait`, 'under 1 in 100', waitCount < timesMs.length / 100);
+  },
+
+  async dead({ inboxes, stableAfterMs }) {
+    // To its owner, a dead writer is a reservation that is never settled.
+    await everyInbox((inbox) => inboxAt(inboxes.writing, inbox).reserve());
+    printShown('Behind a dead writer', await inboxes.sendDuring(() => pause(stableAfterMs / 2)), 0);
+  },
+
+  async crash(scene) {
+    const { cluster, inboxes, stableAfterMs } = scene;
+    const victim = inboxes.writing.owner(0)!.id;
+    const heir = cluster.allocNames.find((name) => name !== victim)!;
+    const isVictims = Array.from({ length: INBOX_COUNT }, (_, inbox) => inbox % 2 === 0 && inboxes.writing.owner(uidBeside(inbox, 0))?.id === victim);
+    let takeoverAtMs = 0;
+    const deliveries = await inboxes.sendDuring(async () => {
+      await pause(TAIL_MS / 5);
+      await cluster.kill(victim);
+      const { sectionCount } = await cluster.allocStatus(heir);
+      await until('another AllocSvr takes over', WAIT_LIMIT_MS, async () => {
+        const askedAtMs = performance.now();
+        if ((await cluster.allocStatus(heir)).sectionCount > sectionCount) return true;
+        // The last moment that is known to precede the takeover.
+        takeoverAtMs = askedAtMs;
+        return undefined;
+      });
+      await pause(stableAfterMs / 4);
+    });
+    printShown(
+      'After kill -9 of the owner, from the takeover',
+      deliveries.filter(({ inbox }) => isVictims[inbox]),
+      takeoverAtMs,
+    );
+    await measureMove(scene, 'The killed node returns', () => cluster.startAll());
+  },
+
+  async group({ inboxes }) {
+    let storeCount = 0;
+    for (let message = 0; message < GROUP_MESSAGE_COUNT; message++) {
+      // 7 is coprime to INBOX_COUNT, so the members are distinct.
+      const members = Array.from({ length: GROUP_SIZE }, (_, at) => (message + 7 * at) % INBOX_COUNT);
+      let deliveries: Delivery[] = [];
+      const counters = members.map((inbox) => inboxAt(inboxes.writing, inbox));
+      await inboxes.writing.writeMany(counters, (seqs) => {
+        storeCount += 1;
+        deliveries = members.map((inbox, at) => inboxes.commit(inbox, seqs[at]!));
+      });
+      for (const delivery of deliveries) inboxes.expect(delivery);
+      await pause(20);
+    }
+    const timesMs = readTimes(await inboxes.catchUp());
+    const [transactions, trips] = [storeCount / GROUP_MESSAGE_COUNT, await measureRoundTrips()];
+    const row = `One message to ${GROUP_SIZE} inboxes`;
+    printRow(row, `${transactions} transaction, ${trips.toFixed(1)} round trips`, '1 and 2', transactions === 1 && Math.round(trips) === 2);
+    printTimes(`${row}, until each is read`, timesMs);
+  },
+};
+
+/** Prints the rows of the named parts, and returns whether the readers got every record. */
+export async function measureStalls(names: readonly string[], settings: { writeTimeoutMs: number; stableAfterMs: number }): Promise<boolean> {
+  const cluster = await TestCluster.start({ storeConfig: writeTimeoutConfig(settings.writeTimeoutMs) });
+  let isGood = false;
+  try {
+    await using inboxes = new Inboxes(cluster.endpoints);
+    await everyInbox((inbox) => Promise.all([inboxes.send(inbox), inboxAt(inboxes.writing, inbox, IDLE_FAMILY).write(() => undefined)]));
+    await inboxes.catchUp();
+    const scene = { cluster, inboxes, stableAfterMs: settings.stableAfterMs };
+    console.log(`3 AllocSvrs, ${INBOX_COUNT} followed counters, a write timeout of ${settings.writeTimeoutMs / 1000} s\n`);
+    console.log('| from commit to the reader | 99th percentile | goal | |\n|---|---|---|---|');
+    for (const name of names) await STALLS[name]!(scene);
+    console.log(`\n${inboxes.missedCount} of these records missed, ${inboxes.failedCount} writes failed\n`);
+    isGood = inboxes.missedCount === 0;
+    return isGood;
+  } finally {
+    await cluster.dispose({ keep: !isGood });
+  }
+}
+
+/** Times new records, and a new device that asks for the history of an inbox without followers. */
+async function measureMove({ cluster, inboxes }: Scene, name: string, move: () => Promise<unknown>): Promise<void> {
+  await using device = await SeqClient.connect({ endpoints: cluster.endpoints });
+  const idleMs: number[] = [];
+  const readIdle = async (count: number): Promise<void> => {
+    const startMs = performance.now();
+    const inbox = inboxAt(device, (count * 7) % INBOX_COUNT, IDLE_FAMILY);
+    // A call that fails is repeated, and its time counts.
+    await until('an idle inbox is read', WAIT_LIMIT_MS, () => inbox.stable({ after: 0n, waitMs: WAIT_LIMIT_MS }));
+    idleMs.push(performance.now() - startMs);
+  };
+  const moving = move().then(() => pause(TAIL_MS));
+  const [deliveries] = await Promise.all([inboxes.sendDuring(() => moving), atRate(IDLE_READS_PER_SECOND, () => moving, readIdle)]);
+  printTimes(name, readTimes(deliveries));
+  printTimes(`${name}: the history of an idle inbox`, idleMs);
+}
+
+/** Times a message to a group behind a slow network, as a multiple of the time of one request. */
+async function measureRoundTrips(): Promise<number> {
+  const proxy = new Proxy({ place: 'cluster', sourceOf: () => 'client' });
+  const placeOf = (name: string) => ({ host: '127.0.0.1', ...(name.startsWith('alloc') && { listenHost: '127.0.0.1' }) });
+  const cluster = await TestCluster.start({ stores: 1, allocs: 2, placeOf, front: (_, route) => proxy.open(route) });
+  try {
+    await using client = await SeqClient.connect({ endpoints: cluster.endpoints });
+    const group = Array.from({ length: GROUP_SIZE }, (_, at) => inboxAt(client, (7 * at) % INBOX_COUNT));
+    const send = (): Promise<unknown> => client.writeMany(group, () => undefined);
+    await send();
+    proxy.apply({ delayMs: { min: NETWORK_DELAY_MS, max: NETWORK_DELAY_MS } });
+    return (await shortestOfThree(send)) / (await shortestOfThree(() => client.current(0)));
+  } finally {
+    await cluster.dispose();
+    proxy.close();
+  }
+}
+
+async function shortestOfThree(call: () => Promise<unknown>): Promise<number> {
+  const timesMs: number[] = [];
+  while (timesMs.length < 3) {
+    const startMs = performance.now();
+    await call();
+    timesMs.push(performance.now() - startMs);
+  }
+  return Math.min(...timesMs);
+}
+
+/** Lets `event` happen once to each inbox, and times the message that follows it. */
+async function measureNextMessage(inboxes: Inboxes, event: (inbox: number) => Promise<unknown>): Promise<number[]> {
+  await eachInTurn((inbox) => event(inbox).then(() => inboxes.send(inbox)));
+  return readTimes(await inboxes.catchUp());
+}
+
+function everyInbox(act: (inbox: number) => Promise<unknown>): Promise<unknown> {
+  return Promise.all(Array.from({ length: INBOX_COUNT }, (_, inbox) => act(inbox)));
+}
+
+function eachInTurn(act: (inbox: number) => Promise<unknown>): Promise<unknown> {
+  return everyInbox((inbox) => pause((1000 * inbox) / EVENTS_PER_SECOND).then(() => act(inbox)));
+}
+
+function allow(code: SeqError['code']): (error: unknown) => void {
+  return (error) => {
+    if (!SeqError.is(error) || error.code !== code) throw error;
+  };
+}
+
+async function seqctl(cluster: TestCluster, line: string): Promise<void> {
+  const { code, stderr } = await cluster.run(...line.split(' '), '--endpoints', cluster.storeEndpoints);
+  if (code !== 0) throw new Error(`seqctl ${line} ended with ${code}: ${stderr}`);
+}
+
+function readTimes(deliveries: readonly Delivery[]): number[] {
+  return deliveries.map(({ committedAtMs, readAtMs = Number.POSITIVE_INFINITY }) => readAtMs - committedAtMs);
+}
+
+function printShown(name: string, deliveries: readonly Delivery[], fromMs: number): void {
+  const timeOf = ({ committedAtMs, shownAtMs = Number.POSITIVE_INFINITY }: Delivery): number => shownAtMs - Math.max(committedAtMs, fromMs);
+  printTimes(`${name}: shown`, deliveries.map(timeOf));
+  console.log(`| ${name}: the saved cursor | ${(quantileOf(readTimes(deliveries), 0.99) / 1000).toFixed(1)} s after the commit | it may trail | |`);
+}
+
+function printTimes(name: string, timesMs: readonly number[]): void {
+  const [p99, longest] = [quantileOf(timesMs, 0.99), quantileOf(timesMs, 1)];
+  printRow(name, `${p99.toFixed(0)} ms (longest of ${timesMs.length}: ${longest.toFixed(0)} ms)`, `${GOAL_MS} ms`, p99 <= GOAL_MS);
+}
+
+function printRow(name: string, result: string, goal: string, isMet: boolean): void {
+  console.log(`| ${name} | ${result} | ${goal} | ${isMet ? 'met' : 'NOT MET'} |`);
+  if (!isMet) process.exitCode = 1;
+}
