@@ -19,6 +19,9 @@ const SECTIONS = 12;
 const UIDS_PER_SECTION = 100;
 const GEOMETRY = { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION };
 const LOAD_MS = 4_000;
+/** In section 0. No other case uses it. */
+const READER_UID = 77;
+const STABLE_LIMIT_MS = 30_000;
 
 type ClientModule = typeof currentClient;
 
@@ -61,6 +64,24 @@ for (const isReleased of [false, true]) {
     after(async () => {
       await cluster?.dispose({ keep: hasFailed });
     });
+
+    if (!isReleased && hasKeys(release)) {
+      it('answers a reader at once after a planned move, and holds it behind an open write', async () => {
+        await using client = await side.client.SeqClient.connect({ endpoints: cluster.endpoints });
+        const counter = client.uid(READER_UID);
+        const stableNow = async (): Promise<bigint | undefined> => (await counter.stability()).stable;
+        const first = await counter.write(() => undefined);
+        await counter.stable({ after: 0n, waitMs: STABLE_LIMIT_MS });
+        const open = await counter.reserve();
+        const last = await counter.write(() => undefined);
+        const { id: owner } = client.owner(READER_UID)!;
+        await side.foreign.ok(`section move 0 --to ${cluster.allocNames.find((name) => name !== owner)} --yes`, cluster.storeEndpoints);
+        expect(await stableNow()).to.equal(first);
+        expect(client.owner(READER_UID)?.id).not.to.equal(owner);
+        await counter.settle(open.id, { seq: open.seq });
+        expect(await stableNow()).to.equal(last);
+      });
+    }
 
     it('returns unique, ordered numbers while sections move', async function () {
       const history = new History();

@@ -1,10 +1,12 @@
 import { messageOf } from '../../src/base/errors.js';
-import type { Counter, SeqClient } from '../../src/client/client.js';
+import { type Counter, RolledBack, SeqClient } from '../../src/client/client.js';
 import { pause, until } from '../jepsen/until.js';
 import type { ClientModule } from './upgrade-load.js';
 
 /** How long the writers of one client take to store a record. The slow one is overtaken, and is open during most restarts. */
 const STORE_TIMES_MS = [100, 1_500];
+/** Every so many transactions over both counters, one is rolled back. */
+const ROLLBACK_EVERY = 3;
 /** After a move, a cursor may trail by the write timeout and its margins. */
 const CAUGHT_UP_LIMIT_MS = 60_000;
 
@@ -18,11 +20,12 @@ interface Inbox {
 
 export interface ReaderReport {
   readonly recordCount: number;
+  readonly rollbackCount: number;
   readonly errors: readonly string[];
   readonly missed: readonly string[];
 }
 
-/** Clients of several versions write to one uid and one key, and follow both. */
+/** Clients of several versions write to one uid and one key, and follow both. The current one also uses writeMany, rollbacks and `early`. */
 export class ReaderLoad {
   readonly #clients: readonly SeqClient[];
   readonly #inboxes: Inbox[] = [];
@@ -31,6 +34,7 @@ export class ReaderLoad {
   readonly #followers: Promise<void>[] = [];
   readonly #closing = new AbortController();
   #recordCount = 0;
+  #rollbackCount = 0;
   #isWriting = true;
 
   private constructor(clients: ReadonlyMap<string, SeqClient>) {
@@ -41,8 +45,13 @@ export class ReaderLoad {
       this.#inboxes.push(inbox);
       for (const [version, client] of clients) {
         this.#writers.push(...STORE_TIMES_MS.map((storeMs) => this.#write(counterOf(client), inbox, storeMs)));
-        this.#followers.push(this.#follow(counterOf(client), inbox, version));
+        this.#followers.push(this.#follow(counterOf(client), inbox, { name: version, isEarly: false }));
+        if (client instanceof SeqClient) this.#followers.push(this.#follow(counterOf(client), inbox, { name: `${version}, early`, isEarly: true }));
       }
+    }
+    for (const client of this.#clients.filter((each) => each instanceof SeqClient)) {
+      const both = Object.values(counters).map((counterOf) => counterOf(client));
+      this.#writers.push(...STORE_TIMES_MS.map((storeMs) => this.#writeMany(client, both, storeMs)));
     }
   }
 
@@ -72,7 +81,7 @@ export class ReaderLoad {
         [...records].filter(([id]) => !follower.read.has(id)).map(([, seq]) => `${follower.name} missed ${seq} of ${name}`),
       ),
     );
-    return { recordCount: this.#recordCount, errors: this.#errors, missed };
+    return { recordCount: this.#recordCount, rollbackCount: this.#rollbackCount, errors: this.#errors, missed };
   }
 
   async close(): Promise<void> {
@@ -93,11 +102,32 @@ export class ReaderLoad {
     }
   }
 
-  async #follow(counter: Counter, inbox: Inbox, name: string): Promise<void> {
+  /** `counters` are in the order of the inboxes. */
+  async #writeMany(client: SeqClient, counters: readonly Counter[], storeMs: number): Promise<void> {
+    const rollback = new Error('the transaction was rolled back');
+    for (let count = 1; this.#isWriting; count++) {
+      const id = this.#recordCount++;
+      const store = async (seqs: readonly bigint[]): Promise<void> => {
+        await pause(storeMs);
+        if (count % ROLLBACK_EVERY === 0) throw new RolledBack(rollback);
+        for (const [at, { records }] of this.#inboxes.entries()) records.set(id, seqs[at]!);
+      };
+      try {
+        await client.writeMany(counters, store);
+      } catch (error) {
+        if (error !== rollback) return void this.#errors.push(`a write to both counters: ${messageOf(error)}`);
+        this.#rollbackCount += 1;
+      }
+    }
+  }
+
+  /** An early follower is also judged by what it read up to `upTo`, since that is what it saves. */
+  async #follow(counter: Counter, inbox: Inbox, { name, isEarly }: { readonly name: string; readonly isEarly: boolean }): Promise<void> {
     const follower = { name, read: new Set<number>(), cursor: 0n };
     inbox.followers.push(follower);
     try {
-      for await (const { after, upTo } of counter.follow(0n, { signal: this.#closing.signal })) {
+      const { signal } = this.#closing;
+      for await (const { after, upTo } of isEarly ? counter.follow(0n, { signal, early: true }) : counter.follow(0n, { signal })) {
         for (const [id, seq] of inbox.records) if (seq > after && seq <= upTo) follower.read.add(id);
         follower.cursor = upTo;
       }

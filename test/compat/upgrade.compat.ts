@@ -118,11 +118,11 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   });
 
   if (hasKeys(release)) {
-    it('kept writes open across every restart, and no follower missed a record', async function () {
-      const { recordCount, errors, missed } = await readers!.finish();
-      figure(this, `${recordCount} records, ${errors.length} errors, ${missed.length} missed`);
+    it('kept writes, groups and rollbacks going across moves between the versions, and no follower missed a record', async function () {
+      const { recordCount, rollbackCount, errors, missed } = await readers!.finish();
+      figure(this, `${recordCount} writes, ${rollbackCount} rolled back, ${errors.length} errors, ${missed.length} missed`);
       expect([errors.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
-      expect(recordCount).to.be.above(0);
+      expect(rollbackCount).to.be.within(1, recordCount - 1);
     });
   }
 
