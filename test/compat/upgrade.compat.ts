@@ -118,7 +118,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
   });
 
   if (hasKeys(release)) {
-    it('kept writes, groups and rollbacks going across moves between the versions, and no follower missed a record', async function () {
+    it('kept writes open across every restart, and no follower missed a record', async function () {
       const { recordCount, rollbackCount, errors, missed } = await readers!.finish();
       figure(this, `${recordCount} writes, ${rollbackCount} rolled back, ${errors.length} errors, ${missed.length} missed`);
       expect([errors.slice(0, SHOWN_MAX), missed.slice(0, SHOWN_MAX)]).to.deep.equal([[], []]);
