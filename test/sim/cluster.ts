@@ -164,6 +164,7 @@ export class SimCluster implements Witness {
 
   /** No AllocSvr will hand out a number with a shorter write timeout. */
   get lowestWriteTimeoutMs(): number {
+    if (this.options.sync?.faults.includes('writeTimeoutLower') === true) return this.firstWriteTimeoutMs;
     return Math.min(...this.allocs.map(({ node }) => (node?.table === undefined ? this.firstWriteTimeoutMs : writeTimeoutMsOf(node.table))));
   }
 

@@ -45,7 +45,7 @@ export const UPGRADE_FAULT = 'levelRaise';
 export const STAGED_FAULTS = ['equalCeilings', 'falseFloor', 'seedsChange', 'replaceStores'] as const;
 
 /** Faults of writers and readers. They have a schedule of their own, so that the other faults do not become rarer. */
-export const APP_FAULTS = ['appKill', 'appPause', 'appSuspend', 'appWallJump', 'writeTimeoutRaise'] as const;
+export const APP_FAULTS = ['appKill', 'appPause', 'appSuspend', 'appWallJump', 'writeTimeoutRaise', 'writeTimeoutLower'] as const;
 
 export const ALL_FAULTS = [...FAULTS, ...LATER_FAULTS, ...EVERYDAY_FAULTS, ...STAGED_FAULTS, ...APP_FAULTS, UPGRADE_FAULT] as const;
 

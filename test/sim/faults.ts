@@ -157,6 +157,7 @@ export class FaultInjector {
       appSuspend: ({ random, forMs }) => this.#suspend(random.pick(apps), forMs),
       appWallJump: ({ random }) => everyday.jumpTwice(random.pick(apps), random),
       writeTimeoutRaise: () => operators.raiseWriteTimeout(),
+      writeTimeoutLower: ({ random }) => operators.lowerWriteTimeout(random, network),
     };
   }
 

@@ -1,9 +1,11 @@
 import { SeqError } from '../../src/base/errors.js';
+import { LOWERING_LEVEL } from '../../src/model/cluster-level.js';
 import { parseAllocId, toSectionId } from '../../src/model/ids.js';
 import { keySectionCountOf } from '../../src/model/keys.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
+import type { NetworkFaults } from './network-faults.js';
 import type { StoreHost } from './store-host.js';
 
 /** How long a removal may take until it is decided, in ms. */
@@ -14,6 +16,8 @@ const RESTART_EVERY_MS = 2_000;
 const INFORMED_MS = 11_000;
 
 const RAISED_WRITE_TIMEOUT_MAX_MS = 6_000;
+/** How long writers get a mistaken write timeout before the operator lowers it. */
+const MISTAKEN_TIMEOUT_FOR_MS = 1_000;
 
 /** What operators do to a cluster, at the worst of times. */
 export class OperatorFaults {
@@ -109,6 +113,28 @@ export class OperatorFaults {
     const writeTimeoutMs = Math.min(RAISED_WRITE_TIMEOUT_MAX_MS, lowestWriteTimeoutMs * 3);
     if (leader === undefined || writeTimeoutMs <= lowestWriteTimeoutMs) return false;
     this.#cluster.ask('write timeout', (at) => at.propose({ type: 'raiseWriteTimeout', writeTimeoutMs, reason: 'operator', atMs: 0 }));
+    return true;
+  }
+
+  /**
+   * Raises the write timeout by mistake, perhaps during an earlier lowering, and lowers it to its first value, to which
+   * the writers of plain numbers keep. An owner may miss the lowering, and the leader may change during it.
+   */
+  lowerWriteTimeout(random: SeededRandom, network: NetworkFaults): boolean {
+    const cluster = this.#cluster;
+    const { leader, world, firstWriteTimeoutMs } = cluster;
+    if (leader === undefined || leader.state.level < LOWERING_LEVEL || firstWriteTimeoutMs >= RAISED_WRITE_TIMEOUT_MAX_MS) return false;
+    const change = (type: 'raiseWriteTimeout' | 'lowerWriteTimeout', writeTimeoutMs: number): void =>
+      cluster.ask(type, (at) => at.propose({ type, writeTimeoutMs, reason: 'operator', atMs: 0 }));
+    if (leader.state.cluster?.grantMs !== undefined) cluster.reached('timeout.raisedWhileLowering');
+    else if (leader.state.audit.some(({ kind }) => kind === 'lowerWriteTimeout')) cluster.reached('timeout.raisedAfterLowering');
+    change('raiseWriteTimeout', RAISED_WRITE_TIMEOUT_MAX_MS);
+    world.after(MISTAKEN_TIMEOUT_FOR_MS, 'an operator lowers the write timeout', () => {
+      const owner = cluster.leader?.state.sections[cluster.options.sectionCount - 1]?.owner?.allocId;
+      if (owner !== undefined && random.chance(0.4)) network.lateReplies(owner, { byMs: 0, forMs: 0 });
+      change('lowerWriteTimeout', firstWriteTimeoutMs);
+      if (random.chance(0.2)) world.after(random.below(MISTAKEN_TIMEOUT_FOR_MS), 'the leader changes', () => void this.transfer(undefined));
+    });
     return true;
   }
 

@@ -1,6 +1,7 @@
 import { expect } from 'chai';
 import { stableAfterMsOf } from '../../src/model/stable.js';
 import { SimCluster } from './cluster.js';
+import { showEarly } from './early-reader.js';
 import type { Fault, FaultKind } from './fault-kinds.js';
 import { CALM } from './net.js';
 import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
@@ -38,6 +39,8 @@ const SYNC: SyncOptions = { writeTimeoutMs: 2_000, writesPerSecond: 2, plainShar
 
 /** Two attempts that go to the wrong store take 250 ms each. The rest is for the queues of starved processes. */
 const FIRST_RENEWAL_MAX_MS = 600;
+const SHOWN_WITHIN_MS = 500;
+const LOWERING_DICE = 1;
 
 describe('fixed scenarios of a simulated cluster', function () {
   this.timeout(120_000);
@@ -118,6 +121,22 @@ describe('fixed scenarios of a simulated cluster', function () {
     const { readerLagMs, situations } = await play('rebalance', 300, { sync: SYNC, sectionCount: 1 });
     expect(situations.get('alloc.handoffInstalled')).to.be.at.least(10);
     expect(readerLagMs).to.be.within(SYNC.writeTimeoutMs, stableAfterMsOf({ ...ORDINARY, ...SYNC }) + 500);
+  });
+
+  for (const trouble of ['a dead writer', 'a killed owner'] as const) {
+    it(`behind ${trouble}: an early reader shows every record within ${SHOWN_WITHIN_MS} ms`, async () => {
+      const { shownAfterMs, earlyCount } = await showEarly(clusterOf(1, { uidsPerSection: 200 }), trouble);
+      expect(earlyCount).to.be.above(100);
+      expect(Math.max(...shownAfterMs)).to.be.at.most(SHOWN_WITHIN_MS);
+    });
+  }
+
+  it('the write timeout is raised and lowered while owners are cut off: no record is missed, and lowerings end', async () => {
+    const sync: SyncOptions = { ...SYNC, writeTimeoutMs: 200, writesPerSecond: 6, troubleShare: 0.5, faults: ['writeTimeoutLower'] };
+    const schedule = [500, 9_000, 22_000].map((atMs, at): Fault => ({ kind: 'writeTimeoutLower', atMs, dice: LOWERING_DICE + at }));
+    const { violations, situations } = await simulate(drawOptions(1, { ...ORDINARY, sync, safetyMs: 35_000 }), schedule);
+    expect(violations).to.deep.equal([]);
+    expect([...situations.keys()]).to.include.members(['timeout.raisedWhileLowering', 'timeout.raisedAfterLowering']);
   });
 
   it('detects a missed record when clock drift exceeds the bound', async () => {
