@@ -19,6 +19,11 @@ const WATCHERS_MAX = 2 * WATCHES_PER_STREAM_MAX;
 const FULL_RETRY_AFTER_MS = 1_000;
 /** The interval of the sweep that finds what no settle announces: expiry, plain numbers and moved sections. */
 const SWEEP_EVERY_MS = 50;
+/** The sweep checks idle watchers after this time for each watcher, so that they take about 5 % of a core. */
+const IDLE_CHECK_MS_PER_WATCHER = 0.1;
+export const IDLE_CHECK_EVERY_MAX_MS = 500;
+/** How long the sweep skips nothing after a new table, which covers a handoff, or after a backlog. */
+const HURRY_FOR_MS = 1_000;
 /** Watchers that are checked in one turn, a millisecond or two of work. */
 const CHECKS_PER_TURN = 2_500;
 /** The minimum interval between two events of one watch. */
@@ -46,6 +51,8 @@ type StableOperation = OperationOf<'stable', CounterLocation>;
 /** A watch, or one counter of a long poll. */
 interface Watcher {
   readonly counter: CounterLocation;
+  /** True if the caller has every number, so that only a new one or a move can be news. */
+  readonly isIdle?: boolean;
   /** Called when the counter's stability may have changed. */
   check(now: Instant): void;
 }
@@ -57,6 +64,11 @@ export class Watchers {
   readonly #stats: { watchCount: number };
   readonly #all = new Set<Watcher>();
   #sweepCursor = this.#all.values();
+  /** Whether the sweep's current pass over all watchers skips the idle ones. */
+  #skipsIdle = false;
+  #idleCheckedAtMs = Number.NEGATIVE_INFINITY;
+  #hurryUntilMs = Number.NEGATIVE_INFINITY;
+  #sweptTable: WatchedNode['table'];
   #stopSweeping: (() => void) | undefined;
   /** Keyed by addressOf(). */
   readonly #byCounter = new Map<number, Set<Watcher>>();
@@ -141,6 +153,12 @@ export class Watchers {
     this.#wake(this.#all);
   }
 
+  /** Makes the sweep check idle watchers for a while, because they may have news that it has not seen. */
+  hurry(): void {
+    this.#hurryUntilMs = this.#clock.nowMs() + HURRY_FOR_MS;
+    this.#skipsIdle = false;
+  }
+
   #requireRoom(count: number): void {
     if (this.#all.size + count > WATCHERS_MAX) throw tooManyWatches('an AllocSvr', WATCHERS_MAX);
   }
@@ -159,7 +177,7 @@ export class Watchers {
     let count = 0;
     for (const watchers of due) {
       for (const watcher of watchers) {
-        if (++count > CHECKS_PER_TURN) return;
+        if (++count > CHECKS_PER_TURN) return this.hurry();
         watcher.check(now);
       }
     }
@@ -167,14 +185,20 @@ export class Watchers {
 
   #sweep(): void {
     const now = this.#clock.now();
+    if (this.#node.table !== this.#sweptTable) this.hurry();
+    this.#sweptTable = this.#node.table;
     for (let count = 0; count < CHECKS_PER_TURN; count++) {
       const { value: watcher } = this.#sweepCursor.next();
-      if (watcher === undefined) {
-        this.#sweepCursor = this.#all.values();
-        return;
-      }
-      watcher.check(now);
+      if (watcher === undefined) return this.#beginPass(now.monoMs);
+      if (!this.#skipsIdle || watcher.isIdle !== true) watcher.check(now);
     }
+  }
+
+  #beginPass(nowMs: number): void {
+    const idleEveryMs = Math.min(IDLE_CHECK_EVERY_MAX_MS, this.#all.size * IDLE_CHECK_MS_PER_WATCHER);
+    this.#sweepCursor = this.#all.values();
+    this.#skipsIdle = nowMs >= this.#hurryUntilMs && nowMs - this.#idleCheckedAtMs < idleEveryMs;
+    if (!this.#skipsIdle) this.#idleCheckedAtMs = nowMs;
   }
 }
 
@@ -197,6 +221,7 @@ interface Watch extends Watcher {
   readonly id: number;
   /** Whether the caller shows records above the stable number, and so wants to hear of each settle. */
   readonly isEarly: boolean;
+  isIdle: boolean;
   /** The highest stable number that the caller has. */
   after: bigint;
   /** The `latest` of the last event, or `undefined` before the first event. */
@@ -243,6 +268,7 @@ export class WatchStream {
     stream.on('data', (request: WatchCountersRequest | SeqError) => this.#onRequest(request));
     stream.on('drain', () => {
       this.#isFull = false;
+      options.watchers.hurry();
       stream.resume();
     });
     stream.on('cancelled', () => this.#close());
@@ -302,6 +328,7 @@ export class WatchStream {
     const watch: Watch = {
       id,
       isEarly: early,
+      isIdle: false,
       counter: { section, slot },
       after: parseAfter(after),
       latest: undefined,
@@ -324,6 +351,7 @@ export class WatchStream {
     if (watch.cancelTimer !== undefined || !this.#maySendAt(now)) return;
     const answer = watchers.read(watch.counter, now);
     if (answer instanceof SeqError) return this.#fail(watch.id, answer);
+    watch.isIdle = answer !== undefined && answer.latest <= watch.after;
     if (answer === undefined || !hasNews(watch, answer, now.monoMs)) return;
     const throttledMs = watch.sentAtMs + EVENT_EVERY_MS - now.monoMs;
     if (throttledMs <= 0) return this.#report(watch, answer, now.monoMs);

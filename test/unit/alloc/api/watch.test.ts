@@ -1,5 +1,5 @@
 import { expect } from 'chai';
-import { UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
+import { IDLE_CHECK_EVERY_MAX_MS, UNSPREAD_WATCHES_MAX } from '../../../../src/alloc/api/watch.js';
 import { counterOf, type FakeWatch, ServiceFixture, STABLE_AFTER_MS } from './service-fixture.js';
 
 describe('early readers of an AllocSvr', () => {
@@ -90,5 +90,45 @@ describe('early readers of an AllocSvr', () => {
       expect((await tokensWithin(400)).length).to.be.closeTo(400, 60);
       expect((await tokensWithin(500)).length).to.be.closeTo(400, 60);
     });
+  });
+});
+
+describe('thousands of idle watches', () => {
+  const WATCH_COUNT = 5_000;
+  let fixture: ServiceFixture;
+  let stream: FakeWatch;
+  beforeEach(async () => {
+    fixture = new ServiceFixture();
+    await fixture.start();
+    stream = fixture.watch();
+    for (let first = 0; first < WATCH_COUNT; first += 1_000)
+      stream.send({
+        add: Array.from({ length: 1_000 }, (_, at) => ({ watchId: first + at, counter: counterOf(BigInt(at)), after: 0n, early: false })),
+      });
+    await fixture.clock.elapse(1_100);
+    stream.take();
+  });
+  afterEach(() => {
+    stream.emit('cancelled');
+    return fixture.finish();
+  });
+
+  it('are checked twice a second, not continuously', async () => {
+    const { executor } = fixture.node;
+    const execute = executor.execute.bind(executor);
+    let checkCount = 0;
+    executor.execute = (...args) => {
+      checkCount += 1;
+      return execute(...args);
+    };
+    await fixture.clock.elapse(2 * IDLE_CHECK_EVERY_MAX_MS);
+    expect(checkCount).to.be.within(WATCH_COUNT, 2.5 * WATCH_COUNT);
+  });
+
+  it('hear at once that their section has moved', async () => {
+    fixture.store.assign('b', 0);
+    fixture.store.push();
+    await fixture.clock.elapse(200);
+    expect(stream.take().filter((event) => event.endsWith('NOT_OWNER'))).to.have.length(WATCH_COUNT);
   });
 });
