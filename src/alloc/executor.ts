@@ -77,8 +77,11 @@ export class Executor {
         this.onSettled(operation.counter);
         return settled;
       }
-      case 'stable':
-        return { ...this.#stability.stabilityOf(allocator, slot, now), token: tokenOf(epoch, this.#stability.signalOf(operation.counter)) };
+      case 'stable': {
+        // A spread would cost several times as much as the rest of the operation.
+        const { type, stable, latest, latestStableInMs } = this.#stability.stabilityOf(allocator, slot, now);
+        return { type, stable, latest, latestStableInMs, epoch, token: tokenOf(epoch, this.#stability.signalOf(operation.counter)) };
+      }
       default:
         return unreachable(operation);
     }

@@ -47,7 +47,10 @@ export const STAGED_FAULTS = ['equalCeilings', 'falseFloor', 'seedsChange', 'rep
 /** Faults of writers and readers. They have a schedule of their own, so that the other faults do not become rarer. */
 export const APP_FAULTS = ['appKill', 'appPause', 'appSuspend', 'appWallJump', 'writeTimeoutRaise', 'writeTimeoutLower'] as const;
 
-export const ALL_FAULTS = [...FAULTS, ...LATER_FAULTS, ...EVERYDAY_FAULTS, ...STAGED_FAULTS, ...APP_FAULTS, UPGRADE_FAULT] as const;
+/** Planned moves of the sections that writers and readers use. They have a schedule of their own too. */
+export const MOVE_FAULTS = ['inboxMove', 'crashThenMove', 'ownerRestart', 'allRestart'] as const;
+
+export const ALL_FAULTS = [...FAULTS, ...LATER_FAULTS, ...EVERYDAY_FAULTS, ...STAGED_FAULTS, ...APP_FAULTS, ...MOVE_FAULTS, UPGRADE_FAULT] as const;
 
 export type FaultKind = (typeof ALL_FAULTS)[number];
 

@@ -4,6 +4,7 @@ import type { SimCluster } from './cluster.js';
 import { DiskFaults } from './disk-faults.js';
 import { EverydayFaults } from './everyday-faults.js';
 import { type Fault, type FaultKind, isMistake } from './fault-kinds.js';
+import { MoveFaults } from './move-faults.js';
 import { NetworkFaults } from './network-faults.js';
 import { OperatorFaults } from './operator-faults.js';
 import type { SimProcess } from './process.js';
@@ -27,6 +28,7 @@ export class FaultInjector {
   readonly #operators: OperatorFaults;
   readonly #everyday: EverydayFaults;
   readonly #sections: SectionFaults;
+  readonly #moves: MoveFaults;
   readonly #replacement: StoreReplacement;
   readonly #onFault: (kind: FaultKind) => void;
   readonly #acts: Readonly<Record<FaultKind, (target: Target) => boolean>>;
@@ -38,6 +40,7 @@ export class FaultInjector {
     this.#operators = new OperatorFaults(cluster);
     this.#everyday = new EverydayFaults(cluster);
     this.#sections = new SectionFaults(cluster, this.#operators);
+    this.#moves = new MoveFaults(cluster, this.#operators);
     this.#replacement = new StoreReplacement(cluster, this.#disks);
     this.#onFault = onFault;
     this.#acts = this.#table();
@@ -149,6 +152,10 @@ export class FaultInjector {
       falseFloor: ({ random }) => this.#sections.falseFloor(random),
       seedsChange: () => cluster.secondSet?.move() ?? false,
       replaceStores: () => this.#replacement.start(),
+      inboxMove: ({ random }) => this.#moves.move(random),
+      crashThenMove: ({ random }) => this.#moves.crashThenMove(random),
+      ownerRestart: ({ random }) => this.#moves.restartOwner(random),
+      allRestart: () => this.#moves.restartAll(),
       appKill: ({ random, forMs }) => {
         const app = random.pick(apps);
         return cluster.down(app, forMs, () => app.kill());

@@ -1,6 +1,6 @@
 import type { STABILITY_LIMITS } from '../../src/alloc/readers/stability.js';
 import { SeededRandom } from '../unit/seeded-random.js';
-import { APP_FAULTS, EVERYDAY_FAULTS, FAULTS, type FaultKind, LATER_FAULTS, STAGED_FAULTS, UPGRADE_FAULT } from './fault-kinds.js';
+import { APP_FAULTS, EVERYDAY_FAULTS, FAULTS, type FaultKind, LATER_FAULTS, MOVE_FAULTS, STAGED_FAULTS, UPGRADE_FAULT } from './fault-kinds.js';
 
 /** Everything that a seed decides before its world begins. Printed with each failure; a run follows from it and the seed alone. */
 export interface SimOptions {
@@ -95,6 +95,8 @@ export interface SyncOptions {
   readonly hasCrowd?: boolean;
   readonly readers: readonly ReaderStyle[];
   readonly faults: readonly FaultKind[];
+  /** Planned moves of their sections, and the mean time between two. Absent: none. */
+  readonly moves?: { readonly faults: readonly FaultKind[]; readonly everyMs: number };
 }
 
 /** A swarm: each seed turns a random part of everything on, at random rates (Groce et al., "Swarm Testing"). */
@@ -205,7 +207,7 @@ function drawKeys(random: SeededRandom, isFoundedByOlder: boolean): KeyOptions |
 
 function drawSync(random: SeededRandom): SyncOptions {
   const limit = (): number => random.pick([1, 2, 1_000]);
-  return {
+  const sync: SyncOptions = {
     writeTimeoutMs: random.pick([200, 1_000, 1_000, 4_000]),
     writesPerSecond: random.pick([0.3, 1, 2]),
     plainShare: random.pick([0, 0, 0.1, 0.4]),
@@ -217,4 +219,7 @@ function drawSync(random: SeededRandom): SyncOptions {
     }),
     hasCrowd: random.chance(0.15),
   };
+  if (random.chance(0.5)) return sync;
+  const moves = { faults: MOVE_FAULTS.filter((kind) => kind === 'inboxMove' || random.chance(0.4)), everyMs: random.pick([1_500, 5_000]) };
+  return { ...sync, moves, ...(sync.limits && { limits: { ...sync.limits, plainMax: limit() } }) };
 }

@@ -43,6 +43,8 @@ export class ReadingCheck {
   /** Records that became visible behind a cursor. */
   readonly #missed = new WeakMap<HeldNumber, Cursor>();
   #longestLagMs = 0;
+  /** Only the numbers from this moment on count towards `longestLagMs` once they are passed. */
+  lagSinceMs = 0;
 
   constructor(options: ReadingCheckOptions) {
     this.#options = options;
@@ -96,7 +98,8 @@ export class ReadingCheck {
       return report(`${showCounter(cursor.counter)}: ${cursor.reader} stands at ${cursor.after} and got (${after}, ${upTo}]`);
     const nowMs = this.#options.nowMs();
     cursor.after = upTo;
-    for (const { seq, atMs } of cursor.unread) if (seq <= upTo) this.#longestLagMs = Math.max(this.#longestLagMs, nowMs - atMs);
+    for (const { seq, atMs } of cursor.unread)
+      if (seq <= upTo && atMs >= this.lagSinceMs) this.#longestLagMs = Math.max(this.#longestLagMs, nowMs - atMs);
     cursor.unread = cursor.unread.filter(({ seq }) => seq > upTo);
     const feed = this.#feeds.get(cursor.counter);
     for (const [held, isVisible] of feed?.held ?? []) {

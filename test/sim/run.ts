@@ -37,7 +37,7 @@ export interface SimResult {
   readonly situations: ReadonlyMap<string, number>;
   readonly recent: readonly string[];
   readonly operations: readonly AnyOperation[];
-  /** The longest time for which a reader trailed a number before the cluster was healed. */
+  /** The longest time for which a reader trailed a number, from the first fault until the cluster was healed. */
   readonly readerLagMs: number;
 }
 
@@ -96,6 +96,7 @@ class Run {
     }
     const { minMs, meanMs, loss, duplicate, replay } = this.#options.net;
     net.rates = { minMs, meanMs, loss, duplicate, replay };
+    this.#cluster.reading.lagSinceMs = world.nowMs + (this.#schedule[0]?.atMs ?? 0);
     for (const fault of this.#schedule) world.after(fault.atMs, 'fault', () => this.#injector.inject(fault));
     await this.#go(this.#options.safetyMs);
     if (this.#violations.length > 0) return;

@@ -117,9 +117,23 @@ describe('fixed scenarios of a simulated cluster', function () {
     expect(readerLagMs).to.be.within(1, 600);
   });
 
-  it('owners that change faster than the write timeout: readers trail by little more than one write timeout', async () => {
-    const { readerLagMs, situations } = await play('rebalance', 300, { sync: SYNC, sectionCount: 1 });
-    expect(situations.get('alloc.handoffInstalled')).to.be.at.least(10);
+  for (const [kind, everyMs] of [
+    ['inboxMove', 250],
+    ['ownerRestart', 1_000],
+    ['allRestart', 2_500],
+  ] as const) {
+    it(`planned moves (${kind}) with open writes: readers do not wait for the write timeout`, async () => {
+      const sync = { ...SYNC, writeTimeoutMs: 10_000, writesPerSecond: 20 };
+      const { readerLagMs, situations } = await play(kind, everyMs, { sync, keys: { slotCount: 100_000, slotsPerSection: 50_000 } });
+      expect(situations.get(kind === 'allRestart' ? 'file.withReservation' : 'move.withReservation')).to.be.at.least(1);
+      // Nobody serves while all AllocSvrs restart, and readers then return from a backoff.
+      expect(readerLagMs).to.be.within(1, kind === 'allRestart' ? 2_000 : 500);
+    });
+  }
+
+  it('owners that change faster than the write timeout: plain numbers trail by little more than one write timeout', async () => {
+    const { readerLagMs, situations } = await play('rebalance', 300, { sync: { ...SYNC, plainShare: 1 }, sectionCount: 1 });
+    expect(situations.get('move.withPlainNumbers')).to.be.at.least(10);
     expect(readerLagMs).to.be.within(SYNC.writeTimeoutMs, stableAfterMsOf({ ...ORDINARY, ...SYNC }) + 500);
   });
 

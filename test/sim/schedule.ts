@@ -8,7 +8,9 @@ const APP_FAULT_EVERY_MS = 6_000;
 /** The faults of a run, in order, each with dice of its own. */
 export function drawSchedule(options: SimOptions): readonly Fault[] {
   const ofApps = { ...options, seed: options.seed ^ 0xa990000, faults: options.sync?.faults ?? [], faultEveryMs: APP_FAULT_EVERY_MS };
-  return [...drawFaults(options), ...drawFaults(ofApps), ...drawMistakes(options)].sort((one, other) => one.atMs - other.atMs);
+  const { faults = [], everyMs = 0 } = options.sync?.moves ?? {};
+  const moves = { ...options, seed: options.seed ^ 0x30fe000, faults, faultEveryMs: everyMs };
+  return [...drawFaults(options), ...drawFaults(ofApps), ...drawFaults(moves), ...drawMistakes(options)].sort((one, other) => one.atMs - other.atMs);
 }
 
 /** Each mistake waits until the one before it is repaired, so only their order matters. */
