@@ -256,7 +256,11 @@ export class Ownership {
   /** Seals synchronously. The epoch never serves again, whatever the outcome of the release. */
   #seal(allocator: SectionAllocator, { handsOff }: { readonly handsOff: boolean }): void {
     allocator.seal({ handsOff });
-    if (handsOff) this.handoffs.sender.keep(withHolds(allocator.sealedCounters(), this.stability.holdsOf(allocator, this.#clock.now())));
+    if (!handsOff) return;
+    const holds = this.stability.holdsOf(allocator, this.#clock.now());
+    // Holds travel only with counters. An empty page serves as such, so that a move does not restart a reader's wait.
+    if (allocator.residentUidCount === 0 && holds.tracked.length > 0) allocator.hot.set(0, 0);
+    this.handoffs.sender.keep(withHolds(allocator.sealedCounters(), holds));
   }
 
   #releaseRefused(assignment: Assignment, { sealed, idle }: ReleaseBatch): void {

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { stableAfterMsOf } from '../../src/model/stable.js';
 import { SimCluster } from './cluster.js';
 import { showEarly } from './early-reader.js';
-import type { Fault, FaultKind } from './fault-kinds.js';
+import { type Fault, type FaultKind, MOVE_FAULTS } from './fault-kinds.js';
 import { CALM } from './net.js';
 import { drawOptions, type SimOptions, type SyncOptions } from './options.js';
 import { type SimResult, simulate } from './run.js';
@@ -117,19 +117,32 @@ describe('fixed scenarios of a simulated cluster', function () {
     expect(readerLagMs).to.be.within(1, 600);
   });
 
-  for (const [kind, everyMs] of [
-    ['inboxMove', 250],
-    ['ownerRestart', 1_000],
-    ['allRestart', 2_500],
+  for (const [kind, everyMs, situation] of [
+    ['inboxMove', 250, 'move.withReservation'],
+    ['ownerRestart', 700, 'alloc.handoffInstalled'],
+    ['allRestart', 2_500, 'file.withReservation'],
   ] as const) {
     it(`planned moves (${kind}) with open writes: readers do not wait for the write timeout`, async () => {
       const sync = { ...SYNC, writeTimeoutMs: 10_000, writesPerSecond: 20 };
       const { readerLagMs, situations } = await play(kind, everyMs, { sync, keys: { slotCount: 100_000, slotsPerSection: 50_000 } });
-      expect(situations.get(kind === 'allRestart' ? 'file.withReservation' : 'move.withReservation')).to.be.at.least(1);
+      expect(situations.get(situation)).to.be.at.least(1);
       // Nobody serves while all AllocSvrs restart, and readers then return from a backoff.
       expect(readerLagMs).to.be.within(1, kind === 'allRestart' ? 2_000 : 500);
     });
   }
+
+  it('planned moves among crashes, slow writers and plain numbers: readers miss nothing', async () => {
+    const sync = { ...SYNC, writesPerSecond: 3, plainShare: 0.1, troubleShare: 0.3, readers: ['watch', 'stability'] } as const;
+    const moves = { faults: ['inboxMove', ...MOVE_FAULTS], everyMs: 1_000 } as const;
+    const { violations, situations } = await simulate(drawOptions(1, { ...ORDINARY, safetyMs: 40_000, sync: { ...sync, moves } }));
+    expect(violations).to.deep.equal([]);
+    expect([...situations.keys()]).to.include.members([
+      'move.withReservation',
+      'move.withPlainNumbers',
+      'move.withGrantWait',
+      'file.withReservation',
+    ]);
+  });
 
   it('owners that change faster than the write timeout: plain numbers trail by little more than one write timeout', async () => {
     const { readerLagMs, situations } = await play('rebalance', 300, { sync: { ...SYNC, plainShare: 1 }, sectionCount: 1 });

@@ -203,6 +203,7 @@ export class StabilityTracker {
     const { timeline } = this;
     if (timeline.expire(now)) this.#expireReservations();
     const { slotsByBucket, anyPlain } = this.#recentPlainOf(source.section);
+    const grant = this.#grantOf(source.section);
     const tracked: SectionHolds['tracked'][number][] = [];
     for (const slot of this.#sections.get(source.section)?.tracks.keys() ?? []) {
       const { first } = this.#observe(source, slot);
@@ -210,11 +211,11 @@ export class StabilityTracker {
         const id = hold instanceof Reservation ? hold.id : undefined;
         tracked.push({ slot, stable: hold.stable, waitMs: timeline.leftMsOf(hold.bucket, now), id });
       }
-      // A hold without a wait tells the successor that the omitted plain numbers are not this counter's.
-      if (first === undefined && !timeline.isExpired(anyPlain)) tracked.push({ slot, stable: undefined, waitMs: 0, id: undefined });
+      // A hold without a wait shows that the counter has a reader, and none of the omitted plain numbers.
+      if (first === undefined && !timeline.isExpired(Math.max(anyPlain, grant))) tracked.push({ slot, stable: undefined, waitMs: 0, id: undefined });
     }
     const plain = [...slotsByBucket].map(([bucket, slots]) => ({ waitMs: timeline.leftMsOf(bucket, now), slots }));
-    return { grantMs: timeline.leftMsOf(this.#grantOf(source.section), now), anyPlainMs: timeline.leftMsOf(anyPlain, now), tracked, plain };
+    return { grantMs: timeline.leftMsOf(grant, now), anyPlainMs: timeline.leftMsOf(anyPlain, now), tracked, plain };
   }
 
   /**

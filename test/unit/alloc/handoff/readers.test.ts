@@ -123,6 +123,14 @@ describe('readers of a section that moves', () => {
       expect(bothOf(a)).to.deep.equal([undefined, undefined]);
     });
 
+    it('do not start that wait anew with each move', async () => {
+      for (let count = 0; count * 3_000 < STABLE_AFTER_MS; count++) {
+        await fixture.clock.elapse(3_000);
+        await moveTo(count % 2 === 0 ? a : b, 0);
+      }
+      expect(stable(b, 0)).to.equal(100n);
+    });
+
     it('wait after a crash of the owner that got them as quiet', async () => {
       await fixture.clock.elapse(STABLE_AFTER_MS + MOVE_MS);
       await moveTo(a, 0, 1);
