@@ -230,6 +230,12 @@ ${keyTable(CONFIG_SCHEMAS.store)}
 ## An AllocSvr: \`role: alloc\`
 
 ${keyTable(CONFIG_SCHEMAS.alloc)}
+
+## A gateway: \`role: gateway\`
+
+It also takes \`insecure\`, \`tls\`, the other ports, and the first three keys of \`limits\`, as an AllocSvr does. See [gateways](gateway.md).
+
+${keyTable(CONFIG_SCHEMAS.gateway.pick({ role: true, name: true, cluster: true, endpoints: true, listen: true, advertise: true }))}
 `;
 }
 

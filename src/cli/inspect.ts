@@ -5,7 +5,7 @@ import { formatDuration } from '../base/duration.js';
 import { SeqError } from '../base/errors.js';
 import { EXIT } from '../daemon/exit.js';
 import { splitAddress } from '../model/address.js';
-import type { RoutingTable } from '../model/routing.js';
+import { gatewayAddressOf, type RoutingTable } from '../model/routing.js';
 import { principalOfAltNames } from '../rpc/auth/access.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { tableFromWire } from '../rpc/codec/model.js';
@@ -52,8 +52,10 @@ export async function fetchTable(endpoints: readonly string[], { pool, clock, ti
       if (attemptMs <= 0) break;
       try {
         const { routing } = await pool.to(endpoint).call(RouteServiceService.getRoute, { setsVersion: 0n }, { timeoutMs: attemptMs, signal });
-        if (routing !== undefined) return tableFromWire(routing);
-        last = new SeqError('UNAVAILABLE', `${endpoint} knows no routing table yet`);
+        const table = routing && tableFromWire(routing);
+        if (table === undefined) throw new SeqError('UNAVAILABLE', `${endpoint} knows no routing table yet`);
+        if (gatewayAddressOf(table) === undefined) return table;
+        last = new SeqError('INVALID_ARGUMENT', `${endpoint} is a gateway, which serves only counters: this command needs a store or an AllocSvr`);
       } catch (error) {
         if (!SeqError.is(error)) throw error;
         last = error;

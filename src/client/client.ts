@@ -28,6 +28,7 @@ import {
   type UidCallOptions,
 } from './options.js';
 import { OrderChecker } from './order-checker.js';
+import { setParts } from './parts.js';
 import { type EarlyRange, Reader, type StableRange, type Watch as WatchOf, type WatchOptions as WatchOptionsOf } from './reader.js';
 import { ensureTable, retry } from './retry.js';
 import { SetConnections } from './routing/set.js';
@@ -136,6 +137,7 @@ export class SeqClient {
     this.#closingCalls = new Calls(config, this.#sets, this.#stats);
     this.#subscriptions = new Subscriptions(this.#sets, config);
     this.#counterHost = this.#createCounterHost();
+    setParts(this, { sets: this.#sets, calls: this.#calls, subscriptions: this.#subscriptions });
   }
 
   /**

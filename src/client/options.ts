@@ -3,7 +3,7 @@ import { type Clock, systemClock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
 import { type Random, systemRandom } from '../base/random.js';
 import type { Span } from '../base/tracing.js';
-import { splitAddress } from '../model/address.js';
+import { ENDPOINTS_MAX, splitAddress } from '../model/address.js';
 import { parseFloor, parseSeq, parseUid, SEQ_MAX, type Uid } from '../model/ids.js';
 import { parseKey } from '../model/keys.js';
 import { BATCH_ITEMS_MAX, RESERVATION_ID_BYTES_MAX } from '../model/operation.js';
@@ -29,7 +29,7 @@ export interface ClientTls {
 }
 
 export interface SeqClientOptions {
-  /** The addresses (`host:port`) of 1 to 64 AllocSvrs or StoreSvrs. One reachable node is enough. */
+  /** The addresses (`host:port`) of 1 to 64 AllocSvrs and StoreSvrs, or of gateways. One reachable node is enough. */
   readonly endpoints: readonly string[];
   /**
    * The expected cluster id: 32 hex digits, as shown by `seqctl cluster info`. Nodes of other clusters are treated as
@@ -158,7 +158,6 @@ export const NEXT_MANY_UIDS_MAX = 1_000_000;
 
 /** A decimal string of at most 15 digits converts to a `number` exactly. */
 const SAFE_DIGITS = /^\d{1,15}$/;
-const ENDPOINTS_MAX = 64;
 const TIMEOUT_MAX_MS = 600_000;
 const AUDITED_UIDS_DEFAULT = 256;
 export const AUDITED_UIDS_MAX = 65_536;

@@ -6,12 +6,21 @@ import type { LeaseTerms } from '../model/lease.js';
 import { ConfigDocument, type ConfigProblem, formatProblem } from './document.js';
 import { type ListenAddresses, listenAddressesOf } from './ports.js';
 import { findRole, readSettings } from './read-settings.js';
-import { ALLOC_RULES, electionMaxOf, leaseMsOf, advertisedAddresses, STORE_RULES } from './rules.js';
-import { allocSchema, type AllocSettings, CONFIG_SCHEMAS, storeSchema, type StoreSettings, toLimits } from './schema.js';
+import { ALLOC_RULES, electionMaxOf, GATEWAY_RULES, leaseMsOf, advertisedAddresses, STORE_RULES } from './rules.js';
+import {
+  allocSchema,
+  type AllocSettings,
+  CONFIG_SCHEMAS,
+  gatewaySchema,
+  type GatewaySettings,
+  storeSchema,
+  type StoreSettings,
+  toLimits,
+} from './schema.js';
 import { type TlsConfig, toTls } from './tls.js';
 import { addressWarnings, type ConfigWarning, unusableAddresses, valueWarnings } from './warnings.js';
 
-export type NodeConfig = StoreConfig | AllocConfig;
+export type NodeConfig = StoreConfig | AllocConfig | GatewayConfig;
 
 /** The config of one StoreSvr process. */
 export interface StoreConfig extends ListenAddresses<'store'> {
@@ -93,6 +102,16 @@ export interface AllocConfig extends ListenAddresses<'alloc'> {
   readonly tls: TlsConfig | undefined;
 }
 
+/** The config of one gateway process. */
+export interface GatewayConfig extends ListenAddresses<'gateway'>, Pick<AllocConfig, 'name' | 'advertise' | 'insecure' | 'tls'> {
+  readonly role: 'gateway';
+  /** The cluster id. If `undefined`, the gateway keeps to the first cluster that answers. */
+  readonly cluster: string | undefined;
+  /** The addresses of the nodes to contact first. */
+  readonly endpoints: readonly string[];
+  readonly limits: QuotaLimits;
+}
+
 /** The config of a process that supervises several AllocSvr workers. */
 export type SupervisorConfig = AllocConfig & { readonly workers: number };
 
@@ -139,7 +158,7 @@ export function examineConfig(text: string, file: string): ConfigReport {
   const { raw, problems: syntaxProblems } = document.read();
   if (raw === undefined) return { config: undefined, document, problems: syntaxProblems, warnings: [] };
   const { role, problems: roleProblems } = findRole(raw, document, CONFIG_SCHEMAS);
-  const report = role === 'store' ? examineStore(raw, document) : role === 'alloc' ? examineAlloc(raw, document) : undefined;
+  const report = role && { store: examineStore, alloc: examineAlloc, gateway: examineGateway }[role](raw, document);
   const problems = [...syntaxProblems, ...roleProblems, ...(report?.problems ?? [])].sort(byLine);
   const allWarnings = role === undefined ? [] : [...valueWarnings(CONFIG_SCHEMAS[role], raw, document), ...(report?.warnings ?? [])];
   // Do not warn about a key that already has an error.
@@ -167,6 +186,11 @@ function examineStore(raw: unknown, document: ConfigDocument): RoleReport {
 function examineAlloc(raw: unknown, document: ConfigDocument): RoleReport {
   const { settings, problems } = readSettings({ schema: allocSchema, rules: ALLOC_RULES }, raw, document);
   return { config: settings && toAllocConfig(settings), problems, warnings: [] };
+}
+
+function examineGateway(raw: unknown, document: ConfigDocument): RoleReport {
+  const { settings, problems } = readSettings({ schema: gatewaySchema, rules: GATEWAY_RULES }, raw, document);
+  return { config: settings && toGatewayConfig(settings), problems, warnings: [] };
 }
 
 /** Checks the raw file, because after parsing a default drift or margin looks the same as an explicit one. */
@@ -226,6 +250,12 @@ function toAllocConfig(raw: AllocSettings): AllocConfig {
     insecure: raw.insecure,
     tls: toTls(raw.tls),
   };
+}
+
+function toGatewayConfig(raw: GatewaySettings): GatewayConfig {
+  const { role, name, cluster, endpoints, advertise, insecure } = raw;
+  const ports = listenAddressesOf('gateway', raw);
+  return { role, name, cluster, endpoints, ...ports, advertise, limits: toLimits(raw.limits), insecure, tls: toTls(raw.tls) };
 }
 
 function byLine(one: ConfigProblem, other: ConfigProblem): number {

@@ -4,7 +4,7 @@ const adminListen = {
     'The HTTP listen address for metrics and probes. Without `tls`, callers are not authenticated. If omitted, there is no admin port and no metrics are collected.',
 } as const;
 
-/** The ports on which an AllocSvr serves every uid in another protocol. `seqsvr dev` opens all of them; add new ones last. */
+/** The ports on which an AllocSvr or a gateway serves every counter in a protocol other than gRPC. */
 export const GATEWAY_PORTS = {
   httpListen: {
     isOptional: true,
@@ -25,9 +25,15 @@ export const PORTS = {
     adminListen,
   },
   alloc: { listen: { isOptional: false, description: 'The listen address for clients.' }, adminListen, ...GATEWAY_PORTS },
+  gateway: {
+    listen: { isOptional: true, description: 'The listen address for gRPC. A gateway needs this or the address of another protocol.' },
+    adminListen,
+    ...GATEWAY_PORTS,
+  },
 } as const;
 
 export type NodeRole = keyof typeof PORTS;
+export const NODE_ROLES = Object.keys(PORTS) as NodeRole[];
 export type PortKey<Role extends NodeRole> = keyof (typeof PORTS)[Role] & string;
 
 /** The `host:port` of each port of a role. `undefined` if an optional port is disabled. */

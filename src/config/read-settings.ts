@@ -3,29 +3,28 @@ import { closest } from '../base/did-you-mean.js';
 import { SeqError, show } from '../base/errors.js';
 import type { ConfigDocument, ConfigProblem, KeyPath } from './document.js';
 import { type ConfigKey, keysOf } from './keys.js';
+import { NODE_ROLES, type NodeRole } from './ports.js';
 import type { Rule } from './rules.js';
-
-const ROLES = ['store', 'alloc'] as const;
-type Role = (typeof ROLES)[number];
 
 /**
  * Reads the file's role. If `role` is missing or invalid, guesses it from the other keys so that their problems can be
- * reported too. The role is `undefined` if the keys fit both roles equally.
+ * reported too. The role is `undefined` if the keys fit several roles equally.
  */
 export function findRole(
   raw: unknown,
   document: ConfigDocument,
-  schemas: Readonly<Record<Role, z.ZodObject>>,
-): { readonly role: Role | undefined; readonly problems: readonly ConfigProblem[] } {
+  schemas: Readonly<Record<NodeRole, z.ZodObject>>,
+): { readonly role: NodeRole | undefined; readonly problems: readonly ConfigProblem[] } {
   const settings = new Map(typeof raw === 'object' && raw !== null ? Object.entries(raw) : []);
   const declared = settings.get('role');
-  const role = ROLES.find((each) => each === declared);
+  const role = NODE_ROLES.find((each) => each === declared);
   if (role !== undefined) return { role, problems: [] };
-  const problem = document.problem(['role'], `must be 'store' or 'alloc', got ${declared === undefined ? 'nothing' : show(declared)}`);
-  const countKeysOf = (each: Role): number =>
+  const problem = document.problem(['role'], `must be 'store', 'alloc' or 'gateway', got ${declared === undefined ? 'nothing' : show(declared)}`);
+  const countKeysOf = (each: NodeRole): number =>
     keysOf(schemas[each]).filter(({ name }) => [...settings.keys()].some((key) => isSameKey(key, name))).length;
-  const [stores, allocs] = [countKeysOf('store'), countKeysOf('alloc')];
-  const guess = stores === allocs ? undefined : stores > allocs ? 'store' : 'alloc';
+  const most = Math.max(...NODE_ROLES.map(countKeysOf));
+  const [best, rival] = NODE_ROLES.filter((each) => countKeysOf(each) === most);
+  const guess = rival === undefined ? best : undefined;
   // A misspelling such as 'Role' is reported later as an unknown key, with a suggestion.
   const isMisspelt = guess !== undefined && declared === undefined && [...settings.keys()].some((key) => isSameKey(key, 'role'));
   return { role: guess, problems: isMisspelt ? [] : [problem] };

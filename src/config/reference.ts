@@ -2,6 +2,7 @@ import { formatDuration } from '../base/duration.js';
 import type { NodeConfig } from './config.js';
 import type { ConfigDocument, KeyPath } from './document.js';
 import { type ConfigKey, keysOf } from './keys.js';
+import { NODE_ROLES, type NodeRole } from './ports.js';
 import { CONFIG_SCHEMAS } from './schema.js';
 
 /** The effective value of one setting. */
@@ -52,10 +53,10 @@ export function settingsOf(config: NodeConfig, document: ConfigDocument, { isRed
   });
 }
 
-/** Builds the JSON Schema (draft 2020-12) for the config file of one role, or of both if `role` is `undefined`. */
-export function configJsonSchema(role: 'store' | 'alloc' | undefined): JsonSchema {
+/** Builds the JSON Schema (draft 2020-12) for the config file of one role, or of all if `role` is `undefined`. */
+export function configJsonSchema(role: NodeRole | undefined): JsonSchema {
   const head = { $schema: 'https://json-schema.org/draft/2020-12/schema', title: `seqsvr config file${role === undefined ? '' : `, role ${role}`}` };
-  return role === undefined ? { ...head, oneOf: [schemaOf('store'), schemaOf('alloc')] } : { ...head, ...schemaOf(role) };
+  return role === undefined ? { ...head, oneOf: NODE_ROLES.map(schemaOf) } : { ...head, ...schemaOf(role) };
 }
 
 /** `name` is the last part of a dotted key. */
@@ -115,7 +116,7 @@ function valueAt(raw: unknown, path: KeyPath): unknown {
   return path.reduce<unknown>((at, step) => (typeof at === 'object' && at !== null ? new Map(Object.entries(at)).get(String(step)) : undefined), raw);
 }
 
-function schemaOf(role: 'store' | 'alloc'): JsonSchema {
+function schemaOf(role: NodeRole): JsonSchema {
   return objectOf(keysOf(CONFIG_SCHEMAS[role]));
 }
 

@@ -5,7 +5,14 @@ import { checkGeometry } from '../model/geometry.js';
 import { checkElection, checkLeaseTerms, DEFAULT_LEASE_TERMS, defaultLeaseMsOf } from '../model/lease.js';
 import { invalid } from './fields.js';
 import { portKeysOf } from './ports.js';
-import { type AllocSettings, INITIAL_MEMBER_ID_MAX, HEARTBEATS_PER_ELECTION_MIN, SEED_STORES_MAX, type StoreSettings } from './schema.js';
+import {
+  type AllocSettings,
+  type GatewaySettings,
+  INITIAL_MEMBER_ID_MAX,
+  HEARTBEATS_PER_ELECTION_MIN,
+  SEED_STORES_MAX,
+  type StoreSettings,
+} from './schema.js';
 import { checkExposure } from './tls.js';
 import { checkWorkers } from './workers.js';
 
@@ -19,6 +26,8 @@ type Member = StoreSettings['members'][number];
 
 const storeRule = ruleFactory<StoreSettings>();
 const allocRule = ruleFactory<AllocSettings>();
+const gatewayRule = ruleFactory<GatewaySettings>();
+const SERVICE_PORTS = portKeysOf('gateway').filter((key) => key !== 'adminListen');
 
 export const STORE_RULES: readonly Rule<StoreSettings>[] = [
   storeRule(['join', 'nodeId'], ({ join, nodeId }) => {
@@ -74,24 +83,30 @@ export const STORE_RULES: readonly Rule<StoreSettings>[] = [
   storeRule(['lease', 'election'], (settings) =>
     withKeyPrefix('lease', () => checkElection({ leaseMs: leaseMsOf(settings), electionMaxMs: electionMaxOf(settings.election) })),
   ),
-  ...portKeysOf('store').map((key) =>
-    storeRule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) =>
-      checkExposure({ key, address, isProtected: tls !== undefined }, insecure),
-    ),
-  ),
+  ...exposureRules(portKeysOf('store')),
 ];
 
 export const ALLOC_RULES: readonly Rule<AllocSettings>[] = [
   allocRule(['listen', 'advertise'], ({ listen, advertise }) => {
     if (advertise === undefined && isWildcard(listen)) throw invalid(`advertise: is required when listen is a wildcard, got listen ${listen}`);
   }),
-  ...portKeysOf('alloc').map((key) =>
-    allocRule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) =>
-      checkExposure({ key, address, isProtected: tls !== undefined }, insecure),
-    ),
-  ),
+  ...exposureRules(portKeysOf('alloc')),
   allocRule(['workers', 'name', 'advertise', 'dataDir', ...portKeysOf('alloc')], checkWorkers),
 ];
+
+export const GATEWAY_RULES: readonly Rule<GatewaySettings>[] = [
+  gatewayRule(SERVICE_PORTS, (settings) => {
+    if (SERVICE_PORTS.every((key) => settings[key] === undefined)) throw invalid(`a gateway needs one of ${SERVICE_PORTS.join(', ')}, got none`);
+  }),
+  ...exposureRules(portKeysOf('gateway')),
+];
+
+function exposureRules<Key extends string>(keys: readonly Key[]) {
+  const rule = ruleFactory<{ readonly [Port in Key]?: string | undefined } & { readonly insecure: boolean; readonly tls?: object | undefined }>();
+  return keys.map((key) =>
+    rule([key, 'insecure', 'tls'], ({ [key]: address, insecure, tls }) => checkExposure({ key, address, isProtected: tls !== undefined }, insecure)),
+  );
+}
 
 /** The longest election timeout, given the shortest. */
 export function electionMaxOf(electionMinMs: number): number {

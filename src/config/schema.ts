@@ -1,7 +1,8 @@
 import * as z from 'zod';
-import { type AdvanceLimits, DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX, type QuotaLimits } from '../alloc/api/limits.js';
+import { DEFAULT_ADVANCE_LIMITS as defaultLimits, FREE_COUNT_MAX } from '../alloc/api/limits.js';
 import { DEFAULT_RAISE_AHEAD_MS, RAISE_AHEAD_MAX_MS, RAISE_AHEAD_MIN_MS } from '../alloc/counters/preallocator.js';
 import { show } from '../base/errors.js';
+import { ENDPOINTS_MAX } from '../model/address.js';
 import { DEFAULT_GEOMETRY, SECTIONS_MAX, UIDS_PER_SECTION_MAX } from '../model/geometry.js';
 import { parseName, UID_MAX } from '../model/ids.js';
 import { DEFAULT_KEY_SLOT_COUNT, KEY_SLOTS_MAX } from '../model/keys.js';
@@ -48,8 +49,8 @@ const geometrySchema = z.strictObject({
     .describe(`How many consecutive uids form a section and share one max_seq. A set has at most ${SECTIONS_MAX} sections.`),
 });
 
-/** The `limits` block of an AllocSvr's config file. */
-const limitsSchema = z.strictObject({
+/** The `limits` block of a gateway's config file. */
+const quotasSchema = z.strictObject({
   operationsPerSecond: fields
     .integerOr(0, { from: 0, to: OPERATIONS_MAX })
     .describe('Maximum operations per second for one caller. Excess operations fail with RESOURCE_EXHAUSTED. 0 means no limit.'),
@@ -61,6 +62,10 @@ const limitsSchema = z.strictObject({
   burst: fields
     .durationOr(DEFAULT_BURST_MS, { fromMs: 1, toMs: BURST_MAX_MS })
     .describe('The burst allowance: a caller may use the quota for this much time at once.'),
+});
+
+/** The `limits` block of an AllocSvr's config file. */
+const limitsSchema = quotasSchema.extend({
   rangeMax: fields
     .integerOr(defaultLimits.rangeMax, { from: FREE_COUNT_MAX, to: defaultLimits.rangeMax })
     .describe('Maximum numbers that one call may take for one uid. Larger requests fail with INVALID_ARGUMENT.'),
@@ -204,7 +209,7 @@ export const allocSchema = z.strictObject({
   limits: limitsSchema
     .prefault({})
     .describe(
-      'Limits for each caller of this AllocSvr, across gRPC and HTTP. A caller is identified by its certificate or token, or else by its address.',
+      'Limits for each caller of this AllocSvr, across all protocols. A caller is identified by its certificate or token, or else by its address.',
     ),
   dataDir: fields.pathField
     .describe(
@@ -220,14 +225,33 @@ export const allocSchema = z.strictObject({
   tls: allocTls,
 });
 
+export const gatewaySchema = z.strictObject({
+  role: z.literal('gateway').describe('The role of this process.'),
+  name: fields.nameField.describe("This gateway's name in logs and in its certificate."),
+  cluster: clusterField
+    .describe('The id of the cluster at `endpoints`. Other clusters are treated as unreachable. Defaults to the first that answers after each start.')
+    .optional(),
+  endpoints: z
+    .array(fields.dialField, 'must be a list of addresses')
+    .min(1, 'must name at least one node, got none')
+    .max(ENDPOINTS_MAX, `must name at most ${ENDPOINTS_MAX} nodes`)
+    .describe('The advertised addresses of the stores or AllocSvrs to contact first, all of one set. One reachable node is enough.'),
+  ...portFields('gateway'),
+  advertise: fields.dialField.describe('The address that Node clients before 0.3.0 dial to reach `listen`. Defaults to `listen`.').optional(),
+  limits: quotasSchema.prefault({}).describe('Quotas for each caller of this gateway, across all protocols.'),
+  insecure,
+  tls: allocTls,
+});
+
 /** The schema of the config file for each role. docs/config.md is generated from it. */
-export const CONFIG_SCHEMAS = { store: storeSchema, alloc: allocSchema } as const;
+export const CONFIG_SCHEMAS = { store: storeSchema, alloc: allocSchema, gateway: gatewaySchema } as const;
 
 /** The parsed values of a file, before the rules that span several keys are checked. */
 export type StoreSettings = z.infer<typeof storeSchema>;
 export type AllocSettings = z.infer<typeof allocSchema>;
+export type GatewaySettings = z.infer<typeof gatewaySchema>;
 
-export function toLimits({ burst, ...others }: z.infer<typeof limitsSchema>): QuotaLimits & AdvanceLimits {
+export function toLimits<Limits extends z.infer<typeof quotasSchema>>({ burst, ...others }: Limits) {
   return { ...others, burstMs: burst };
 }
 

@@ -1,6 +1,6 @@
 import type { AllocServer } from '../alloc/server.js';
 import type { Clock } from '../base/clock.js';
-import { SeqError } from '../base/errors.js';
+import { optional, SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
 import type { NodeConfig } from '../config/config.js';
 import { type ConfigKey, keysOf } from '../config/keys.js';
@@ -55,7 +55,7 @@ export interface Telemetry<Event, Node> {
   /** Records the bound `host:port` of the admin port. */
   listening(address: string): void;
   /** Collects what the console shows. Rejects with UNAVAILABLE until the node has a routing table. */
-  sample(query: QueryNodes): Promise<Sample>;
+  readonly sample: (query: QueryNodes) => Promise<Sample>;
   /** Attaches the started node. Until then the node is not ready and its stats are 0. */
   watch(node: Node): void;
 }
@@ -68,7 +68,8 @@ export async function withAdmin(options: {
   /** `host:port` of the admin port. */
   readonly address: string;
   readonly config: NodeConfig;
-  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages' | 'listening' | 'sample'>;
+  /** Without `sample` there is no console. */
+  readonly telemetry: Pick<Telemetry<never, never>, 'metrics' | 'checks' | 'pages'> & Partial<Pick<Telemetry<never, never>, 'listening' | 'sample'>>;
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
   /** `undefined` if TLS is disabled. */
   readonly security?: ServerSecurity | undefined;
@@ -88,11 +89,13 @@ export async function withAdmin(options: {
   const nodes = nodeQueries(context.clock, options.wire);
   // The role alloc may not read the status of other nodes.
   const query: QueryNodes = config.role === 'alloc' && security !== undefined ? () => Promise.resolve([]) : nodes.query;
-  const monitor = new Monitor(context.clock, () => telemetry.sample(query));
-  const page = new ConsoleHandler({ overview: () => monitor.overview(), hostName: splitAddress(config.advertise ?? config.listen).host });
+  const { sample } = telemetry;
+  const monitor = sample && new Monitor(context.clock, () => sample(query));
+  const hostName = splitAddress(config.advertise ?? config.listen ?? address).host;
+  const page = optional('console', monitor && new ConsoleHandler({ overview: () => monitor.overview(), hostName }));
   const { clock, fail: onBug } = context;
-  const admin = await AdminServer.start({ address, clock, security, metrics: telemetry.metrics, checks, debug, console: page, onBug });
-  telemetry.listening(admin.address);
+  const admin = await AdminServer.start({ address, clock, security, metrics: telemetry.metrics, checks, debug, ...page, onBug });
+  telemetry.listening?.(admin.address);
   context.log.write('info', 'adminListening', { address: admin.address });
   try {
     const running = await start();
@@ -213,6 +216,11 @@ export function allocPages(server: () => Pick<AllocServer, 'node' | 'status'> | 
       return { count: opened.length, sections: rows };
     },
   };
+}
+
+/** The debug pages of a gateway. */
+export function gatewayPages(table: () => RoutingTable | undefined): Pages {
+  return { routes: (slice) => routingPage(table(), slice) };
 }
 
 /** The effective config, with secrets and paths redacted. */

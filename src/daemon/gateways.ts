@@ -86,7 +86,7 @@ export async function withGateways(
  * Creates the client through which the gateways reach other processes. A gateway authorizes and charges its own caller
  * first. The client then uses the node's certificate, whose role may take numbers and is exempt from quotas.
  */
-export function gatewayClient(options: Pick<SeqClientOptions, 'endpoints' | 'cluster' | 'strict'>, host: GatewayHost): SeqClient {
+export function gatewayClient(options: Pick<SeqClientOptions, 'endpoints' | 'cluster'>, host: GatewayHost): SeqClient {
   const { clock, random, log } = host.context;
   const client = SeqClient.lazy({ ...options, clock, random, wire: withoutQuota(host.security.transport) });
   const violations = new EventThrottle({ clock });

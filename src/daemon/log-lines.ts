@@ -61,6 +61,8 @@ export const LINE_DOCS = {
     },
     adminListening: { level: 'info', when: 'The admin port is listening.', fields: ['address'] },
     gatewayListening: { level: 'info', when: 'A gateway is listening.', fields: ['address', 'protocol'] },
+    clusterReached: { level: 'info', when: 'A gateway reaches its cluster.', fields: ['cluster'] },
+    clusterUnreachable: { level: 'warn', when: 'No node of its cluster answers a gateway.', fields: ['error'] },
     monotonicityViolated: {
       level: 'error',
       when: "The gateways' client received a duplicate number, or a number that is not above the result of an already completed call (`earlier`). Investigate immediately.",

@@ -49,6 +49,7 @@ export async function start(options: { readonly config: string; readonly logLeve
       omitStackTraces();
       if (!hasInternals()) warnOfUntestedGrpc(log);
       if (config.role === 'alloc') return (await import('./alloc.js')).serveAlloc(config, { ...context, recentLog });
+      if (config.role === 'gateway') return (await import('./gateway.js')).serveGateway(config, { ...context, recentLog });
       return (await import('./store.js')).serveStore(config, { ...context, recentLog });
     },
   });

@@ -3,7 +3,7 @@ import { type Clock, every } from '../base/clock.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { readTextFile } from '../base/text-file.js';
 import { isName } from '../model/ids.js';
-import { type Principal, ROLES } from '../rpc/auth/access.js';
+import { type Principal } from '../rpc/auth/access.js';
 import type { TokenLookup } from '../rpc/auth/authenticator.js';
 import type { ComponentLog } from './log-lines.js';
 import { RELOAD_EVERY_MS } from './tls-files.js';
@@ -53,7 +53,7 @@ export function parseTokens(text: string, file: string): TokenLine[] {
     // Quote only text that cannot be a token, because an operator may have pasted the token itself into any column.
     const refused = (rule: string): SeqError => new SeqError('INVALID_ARGUMENT', `${file}:${at}: ${rule}`);
     if (!/^[0-9a-f]{64}$/i.test(hash) || others.length > 0) throw refused('must be the SHA-256 of a token (64 hex digits), a role and a name');
-    const known = ROLES.find((each) => each === role.toLowerCase() && each !== 'store' && each !== 'alloc');
+    const known = (['client', 'admin', 'monitor'] as const).find((each) => each === role.toLowerCase());
     if (known === undefined) {
       const shown = /^[a-z]{1,12}$/i.test(role) ? `, got '${role}'` : '';
       throw refused(`the role of a token must be client, admin or monitor${shown}`);

@@ -109,6 +109,6 @@ export async function forward(client: SeqClient, operation: Operation<Target>, o
   }
 }
 
-function counterOf(client: SeqClient, target: Target): Counter {
+export function counterOf(client: SeqClient, target: Target): Counter {
   return typeof target === 'string' ? client.key(target) : client.uid(target);
 }

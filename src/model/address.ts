@@ -1,5 +1,8 @@
 import { messageOf, SeqError, show } from '../base/errors.js';
 
+/** The most nodes that a client or a gateway is configured to contact first. */
+export const ENDPOINTS_MAX = 64;
+
 /** Hosts that a server can listen on but a client cannot dial. */
 const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]', '*']);
 

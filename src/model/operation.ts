@@ -50,7 +50,7 @@ interface OperationRules<Type extends OperationType> {
   /** The unary methods of SeqService that offer it. MANY_TYPES have `many`. */
   readonly methods: { readonly uid: string; readonly key: string; readonly many?: string };
   /** The roles that may call it, over any protocol. */
-  readonly roles: readonly ('client' | 'alloc' | 'admin')[];
+  readonly roles: readonly (typeof CLIENTS)[number][];
   /** Whether it hands out numbers, which count against the caller's quota of numbers. */
   readonly takesNumbers: boolean;
   /** Throws INVALID_ARGUMENT for an argument outside its limits. */
@@ -58,7 +58,7 @@ interface OperationRules<Type extends OperationType> {
 }
 
 /** An AllocSvr is also a client, because its gateway forwards requests to other AllocSvrs. */
-const CLIENTS = ['client', 'alloc', 'admin'] as const;
+const CLIENTS = ['client', 'alloc', 'admin', 'gateway'] as const;
 
 /** The limits, cost and access of every operation. */
 export const OPERATIONS: { readonly [Type in OperationType]: OperationRules<Type> } = {

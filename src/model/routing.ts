@@ -50,6 +50,20 @@ export interface RoutingTable extends WriteTerms {
   readonly foundingId?: string | undefined;
 }
 
+/** The name of every gateway in the tables that it serves. Behind a balancer, a caller cannot know which one it reaches. */
+export const GATEWAY_ID = 'gateway' as AllocId;
+
+/** Returns a set's table as a gateway serves it: with one node at `address`, which owns every section, and no stores. */
+export function gatewayTableOf(table: RoutingTable, address: string): RoutingTable {
+  const runs = [{ sectionCount: totalSectionCountOf(table), alloc: 0, epoch: 1 as Epoch }];
+  return { ...table, allocs: [{ id: GATEWAY_ID, address, zone: '' }], stores: [], runs };
+}
+
+/** Returns the address in a gateway's table, and `undefined` for any other table. */
+export function gatewayAddressOf(table: RoutingTable | undefined): string | undefined {
+  return table?.stores.length === 0 && table.allocs[0]?.id === GATEWAY_ID ? table.allocs[0].address : undefined;
+}
+
 export interface Owner {
   /** `undefined` if the section has no owner. */
   readonly alloc: AllocEndpoint | undefined;

@@ -41,7 +41,7 @@ export function setTarget(metadata: Metadata, { cluster, founding, node }: CallT
  * a stream or a waiting call would outlive this check. A call without a target is always accepted.
  */
 export function requireTarget(metadata: Pick<Metadata, 'get'>, { cluster: own, isFounded, node }: OwnName): void {
-  const cluster = metadata.get(CLUSTER_HEADER)[0]?.toString();
+  const cluster = targetClusterOf(metadata);
   if (cluster !== undefined) {
     if (own === undefined) throw startingError(node);
     if (!isSameCluster(cluster, own))
@@ -56,6 +56,11 @@ export function requireTarget(metadata: Pick<Metadata, 'get'>, { cluster: own, i
   }
   const name = metadata.get(NODE_HEADER)[0]?.toString();
   if (name !== undefined && name !== node) throw misdirected('node', `this is ${node}, and the call is for ${name.slice(0, 64)}`);
+}
+
+/** Returns the id of the cluster that a call is intended for, if it names one. */
+export function targetClusterOf(metadata: Pick<Metadata, 'get'>): string | undefined {
+  return metadata.get(CLUSTER_HEADER)[0]?.toString();
 }
 
 export function misdirected(mismatch: 'cluster' | 'node', message: string, endpoint?: string): SeqError {

@@ -122,7 +122,9 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
   const members = storesOf(known, table.stores);
   const storeRows = members.map((member) => storeRow(member, byAddress.get(member.address), leader));
   storeRows.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow));
-  const allocRows = allocsOf(known, table.allocs).map((member) => allocRow(member, byAddress.get(member.address)));
+  const allocs = allocsOf(known, table.allocs);
+  const allocRows = allocs.map((member) => allocRow(member, byAddress.get(member.address)));
+  const shared = sharedAddressProblems(allocs.filter(({ state }) => state !== 'gone'));
   const nodes = [...storeRows, ...allocRows];
   const pause = known?.pause && {
     reason: known.pause.reason,
@@ -135,6 +137,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     ...(leader === undefined ? ['no store leads: maxSeq cannot be raised and leases cannot be renewed'] : []),
     ...(known !== undefined && known.unassignedCount > 0 ? [`${known.unassignedCount} of ${known.sectionCount} sections have no owner`] : []),
     ...(leader?.expiredCount ? [`${leader.expiredCount} of ${leader.sectionCount} sections are not served: their owner's lease has expired`] : []),
+    ...shared,
     ...nodes.flatMap(problemOf),
     ...(pause === undefined ? [] : [pauseText(pause)]),
     ...(isLoneSurvivor(known) ? ['only one store is left after a recovery: if its disk fails, the cluster is lost'] : []),
@@ -155,6 +158,19 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
       stepToRepair(leader, nodes) ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
   };
+}
+
+/** Describes each address that several AllocSvrs advertise. It leads to only one of them, which rejects the others' calls. */
+export function sharedAddressProblems(allocs: readonly { readonly id: string; readonly address: string }[]): string[] {
+  const idsByAddress = new Map<string, string[]>();
+  for (const { id, address } of allocs) idsByAddress.set(address, [...(idsByAddress.get(address) ?? []), id]);
+  return [...idsByAddress]
+    .filter(([, ids]) => ids.length > 1)
+    .map(
+      ([address, ids]) =>
+        `${ids.join(' and ')} advertise the same address, ${address}: give each its own, and put a gateway behind a shared address ` +
+        "(if one of them is gone for good: 'seqctl alloc remove NAME')",
+    );
 }
 
 function pauseText({ reason, since }: NonNullable<ClusterView['pause']>): string {

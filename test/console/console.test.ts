@@ -7,7 +7,7 @@ import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
 import { systemClock as clock } from '../../src/base/clock.js';
 import { systemRandom as random } from '../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509.js';
-import { parseConfig } from '../../src/config/config.js';
+import { type AllocConfig, parseConfig } from '../../src/config/config.js';
 import { ConsoleHandler } from '../../src/console/handler.js';
 import { Monitor } from '../../src/console/overview.js';
 import { serveAlloc } from '../../src/daemon/alloc.js';
@@ -239,7 +239,8 @@ async function startSecureCluster(): Promise<{ storeOrigin: string; allocOrigin:
   const log: ProcessContext['log'] = { write: () => undefined, component: () => log };
   const context = { clock, random, log, logThreshold: new LogThreshold({ level: 'info', clock }), fail };
   const running: Running[] = [];
-  for (const config of configs) running.unshift(await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config, context)));
+  for (const config of configs)
+    running.unshift(await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config as AllocConfig, context)));
   const stop = async (): Promise<void> => {
     for (const node of running) await node.stop();
     rmSync(folder, { recursive: true });

@@ -16,7 +16,7 @@ export function clusterIn(folder: string): Cluster {
   for (const name of readdirSync(join(projectRoot, folder)).filter((file) => /^(?:store|alloc)[\w-]*\.yaml$/.test(file))) {
     const config: NodeConfig = parseConfig(readFileSync(join(projectRoot, folder, name), 'utf8'), join(folder, name));
     if (config.role === 'store') stores.set(name.replace('.yaml', ''), config);
-    else allocs.set(name.replace('.yaml', ''), config);
+    else if (config.role === 'alloc') allocs.set(name.replace('.yaml', ''), config);
   }
   return { stores, allocs };
 }

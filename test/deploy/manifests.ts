@@ -1,6 +1,6 @@
 import { parseAllDocuments } from 'yaml';
 import { z } from 'zod';
-import { type NodeConfig, parseConfig } from '../../src/config/config.js';
+import { type AllocConfig, parseConfig, type StoreConfig } from '../../src/config/config.js';
 import type { Cluster } from './configs.js';
 import { run } from './tools.js';
 
@@ -116,14 +116,14 @@ export function podsOf({ metadata, spec }: StatefulSet): string[] {
 }
 
 /** The file that a pod runs with, as its mounts and variables say, read by the program's own parser. Throws when there is none. */
-export function configOf(pod: string, { spec }: StatefulSet, { configMaps }: Rendered): NodeConfig {
+export function configOf(pod: string, { spec }: StatefulSet, { configMaps }: Rendered): StoreConfig | AllocConfig {
   const { containers, volumes } = spec.template.spec;
   const path = containers[0].env.find(({ name }) => name === 'SEQSVR_CONFIG')?.value?.replace('$(POD_NAME)', pod) ?? '';
   const mount = containers[0].volumeMounts.find(({ mountPath }) => path.startsWith(`${mountPath}/`));
   const map = volumes.find(({ name }) => name === mount?.name)?.configMap?.name;
   const text = configMaps.find(({ metadata }) => metadata.name === map)?.data[path.slice((mount?.mountPath.length ?? 0) + 1)];
   if (text === undefined) throw new Error(`${pod}: no ConfigMap has ${path}`);
-  return parseConfig(text, path);
+  return parseConfig(text, path) as StoreConfig | AllocConfig;
 }
 
 /** All pods of the overlay, by name. */

@@ -96,7 +96,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('table-goes-back', {
     rule: 'H28, F31: a table never goes back',
     file: 'client/routing/table.ts',
-    from: 'if (!isNewer(table.version, this.version)) return false;',
+    from: 'if (!isNewer(table.version, this.version) && !isOtherGateway) return false;',
     to: '',
     test: ['client/routing/table.test.ts', 'drops an older version'],
   }),

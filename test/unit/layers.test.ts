@@ -16,7 +16,7 @@ const MAY_IMPORT: Readonly<Record<string, RegExp>> = {
   testing: /^(base|model|rpc|alloc)\//,
   telemetry: /^(base|model|rpc)\//,
   console: /^(base|model|rpc|telemetry)\//,
-  gateway: /^(base|model|rpc|client)\//,
+  gateway: /^(base|model|rpc|client|alloc)\//,
   verify: /^(base|model)\//,
   config: /^(base|model|alloc)\//,
   daemon: /^(?!cli\/)/,

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { TokenBucket } from '../../base/token-bucket.js';
 import { type Seq, SEQ_MAX, type Slot } from '../../model/ids.js';
-import { RANGE_COUNT_MAX } from '../../model/operation.js';
+import { type Cost, RANGE_COUNT_MAX } from '../../model/operation.js';
 import { ADVANCE_MAX } from '../counters/counters.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 
@@ -69,6 +69,8 @@ export class Quota {
 
 /** The quotas of all callers of one AllocSvr. */
 export class Quotas {
+  /** Operations that charge() has rejected. */
+  refusedCount = 0;
   readonly #limits: QuotaLimits;
   /** Ordered from least to most recently used. */
   readonly #quotas = new Map<string, Quota>();
@@ -83,6 +85,15 @@ export class Quotas {
     this.#quotas.set(caller, quota);
     if (this.#quotas.size > CALLERS_MAX) this.#evictOldest();
     return quota;
+  }
+
+  /** Charges a call to its caller. Throws RESOURCE_EXHAUSTED over quota. */
+  charge(caller: string, { opCount, numberCount }: Cost, nowMs: number): void {
+    const quota = this.of(caller, nowMs);
+    const refusal = quota.refusal(opCount, nowMs);
+    if (refusal === undefined) return quota.chargeNumbers(Math.min(numberCount, RANGE_COUNT_MAX));
+    this.refusedCount += opCount;
+    throw refusal;
   }
 
   #evictOldest(): void {

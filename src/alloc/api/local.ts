@@ -52,7 +52,7 @@ export class LocalOwner {
     const isKey = typeof name === 'string';
     if (isKey ? !this.#servesKeys(table) : !contains(table.geometry, name)) return undefined;
     const counter = node.locate(isKey ? Buffer.from(name) : name, table.version);
-    if (node.sections.at(counter.section)?.isOpen !== true) return undefined;
+    if (node.routing.ownerOf(counter.section).alloc?.id !== node.id) return undefined;
     const id = 'id' in operation ? Buffer.from(operation.id).toString('latin1') : undefined;
     const result = this.#execute({ ...operation, counter, id } as LocatedOperation, now);
     if (result === undefined) return undefined;
@@ -95,10 +95,7 @@ export class LocalOwner {
 
   #execute(operation: LocatedOperation, now = this.#options.clock.now()): Result | undefined {
     try {
-      const result = this.#options.node.tryServe(operation, now);
-      // A verdict on another number is from a second owner, which a delayed copy of the reserve has reached.
-      const isOtherSeq = operation.type === 'settle' && result?.type === 'settled' && (operation.seq ?? result.seq) !== result.seq;
-      return isOtherSeq ? { ...result, outcome: 'unknown' } : result;
+      return this.#options.node.tryServe(operation, now);
     } catch (error) {
       // A refusal is definite, so the client can repeat the operation.
       return void refusalOf(error);

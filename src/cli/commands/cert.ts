@@ -5,6 +5,7 @@ import type { Argv } from 'yargs';
 import { type Clock, isoTime, systemClock, wallMsOf } from '../../base/clock.js';
 import { messageOf, optional, SeqError } from '../../base/errors.js';
 import { systemRandom } from '../../base/random.js';
+import { NODE_ROLES } from '../../config/ports.js';
 import { EXIT } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { parseName } from '../../model/ids.js';
@@ -72,11 +73,11 @@ function addCreateCa(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: S
 function addCreateNode(group: Argv<Pick<ConnectionFlags, 'output'>>, { output }: Streams, choose: Choose): void {
   group.command(
     'create-node',
-    'Create a server and client certificate for a StoreSvr or an AllocSvr',
+    'Create a server and client certificate for a StoreSvr, an AllocSvr or a gateway',
     (leaf) =>
       asLeaf(leaf)
         .options(SIGNER)
-        .option('role', { choices: ['store', 'alloc'] as const, demandOption: true, describe: 'Role of the node' })
+        .option('role', { choices: NODE_ROLES, demandOption: true, describe: 'Role of the node' })
         .option('name', name('Node name, as in its config file'))
         .option('host', {
           type: 'string',

@@ -5,6 +5,7 @@ import { messageOf, optional, SeqError } from '../../base/errors.js';
 import { readTextFile } from '../../base/text-file.js';
 import { examineConfig, type NodeConfig, configError } from '../../config/config.js';
 import { type ConfigProblem, formatProblem } from '../../config/document.js';
+import { NODE_ROLES, type NodeRole } from '../../config/ports.js';
 import { configJsonSchema, type Setting, settingsOf } from '../../config/reference.js';
 import { unusableAddresses } from '../../config/warnings.js';
 import { EXIT } from '../../daemon/exit.js';
@@ -157,7 +158,7 @@ function addSchema(group: Argv, { output }: Streams, choose: Choose): void {
     'Print the JSON Schema for config files',
     (leaf) =>
       asLeaf(leaf)
-        .option('role', { choices: ['store', 'alloc'] as const, describe: 'Only print the schema for this role' })
+        .option('role', { choices: NODE_ROLES, describe: 'Only print the schema for this role' })
         .example('$0 config schema > seqsvr.schema.json', 'Save it for use with "# yaml-language-server: $schema=seqsvr.schema.json"'),
     (args) => choose(() => configSchema(args.role, output)),
   );
@@ -214,7 +215,7 @@ export function configShow(
 }
 
 /** `seqsvr config schema` always prints JSON. */
-export function configSchema(role: 'store' | 'alloc' | undefined, to: Output): number {
+export function configSchema(role: NodeRole | undefined, to: Output): number {
   to.out(`${JSON.stringify(configJsonSchema(role), null, 2)}\n`);
   return EXIT.ok;
 }

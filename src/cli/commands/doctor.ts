@@ -14,14 +14,14 @@ import { programVersion } from '../../daemon/version.js';
 import type { LeaseTerms } from '../../model/lease.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { quietGrpc, type Transport } from '../../rpc/transport.js';
-import { fetchStatuses } from '../../telemetry/cluster-health.js';
+import { fetchStatuses, sharedAddressProblems } from '../../telemetry/cluster-health.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, type DialFiles, fromEnv, parseConnection } from '../connection.js';
 import { transportOf } from '../dial.js';
 import * as checks from '../doctor/findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from '../doctor/probes.js';
 import { checkHandshake, checkTlsSetup, tryHandshake, type TlsSetup, tlsSetupsOf } from '../doctor/tls.js';
-import { ATTEMPT_LIMIT_MS, inspectCluster } from '../inspect.js';
+import { ATTEMPT_LIMIT_MS, fetchTable, inspectCluster } from '../inspect.js';
 import { type Format, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
 import { infoOf } from './cluster.js';
@@ -131,7 +131,7 @@ export async function doctor(args: DoctorArgs, { output, probes }: { readonly ou
 /** Runs the selected checks. A check that cannot run yields a finding instead of throwing. */
 export async function examine(args: Omit<DoctorArgs, 'output'>, probes: Probes): Promise<Finding[]> {
   const { config, findings } = args.config === undefined ? { config: undefined, findings: [] } : readConfig(args.config);
-  const folder = config?.dataDir ?? args.folder;
+  const folder = (config?.role === 'gateway' ? undefined : config?.dataDir) ?? args.folder;
   const runners: Readonly<Record<DoctorPart, () => Promise<readonly Finding[]> | readonly Finding[]>> = {
     config: () => [
       ...findings,
@@ -268,10 +268,23 @@ async function examineNodes(
       const reached = error === '' ? await timeRoundTrip(address, pool, clock) : { address, error, tookMs: 0, version: undefined };
       findings.push(checks.checkReachability(reached, programVersion(), targets.isExpected));
     }
+    if (first.some(({ error, code }) => error === '' || code === 'PERMISSION_DENIED'))
+      findings.push(...(await sharedAddresses(targets.addresses, pool, clock)));
     const lease = first.some(({ error }) => error === '') ? await committedLease(targets.addresses, pool, clock) : undefined;
     return lease === undefined ? findings : [...findings, checks.checkDrift(lease, probes.timeDaemon(), true)];
   } finally {
     pool.close();
+  }
+}
+
+/** Finds AllocSvrs that advertise the same address. Finds none if no node has a routing table yet. */
+async function sharedAddresses(endpoints: readonly string[], pool: ChannelPool, clock: Clock): Promise<Finding[]> {
+  try {
+    const { allocs } = await fetchTable(endpoints, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
+    return sharedAddressProblems(allocs).map((what) => ({ check: 'network', verdict: 'fail', what, todo: 'until then, calls to all but one fail' }));
+  } catch (error) {
+    if (SeqError.is(error)) return [];
+    throw error;
   }
 }
 
@@ -299,5 +312,6 @@ async function timeRoundTrip(address: string, pool: ChannelPool, clock: Clock): 
 }
 
 function storesOf(config: NodeConfig): readonly string[] {
+  if (config.role === 'gateway') return config.endpoints;
   return config.role === 'alloc' ? config.stores : config.members.map(({ address }) => address);
 }

@@ -23,7 +23,7 @@ export function startOverCommand(streams: Streams, choose: Choose): Command {
 /** Removes an AllocSvr's record of the cluster that it has served. It takes effect with the next start. */
 async function startOver({ path, isConfirmed }: { readonly path: string; readonly isConfirmed: boolean }, streams: Streams): Promise<number> {
   const config = loadConfig(path);
-  if (config.role !== 'alloc') throw new SeqError('INVALID_ARGUMENT', `${path} must be the config of an AllocSvr, got that of a store`);
+  if (config.role !== 'alloc') throw new SeqError('INVALID_ARGUMENT', `${path} must be the config of an AllocSvr, got that of a ${config.role}`);
   const consequence = `${config.name} will accept a cluster that was founded anew, and repeat the numbers that it has handed out`;
   await confirm({ consequence, word: config.name, isConfirmed, flag: '--yes' }, streams);
   const workers = Array.from({ length: config.workers ?? 0 }, (_, at) => workerConfig(config, at + 1));

@@ -88,7 +88,7 @@ export async function storeRecover(args: StoreRecoverArgs, streams: Streams, rec
   const bump = args.bump === undefined ? undefined : parseBump(args.bump);
   const config = loadConfig(args.config);
   if (config.role !== 'store')
-    throw new SeqError('INVALID_ARGUMENT', `${args.config} is the config of an AllocSvr: only a store has data to recover`);
+    throw new SeqError('INVALID_ARGUMENT', `${args.config} is not the config of a store: only a store has data to recover`);
   const { cluster, dataDir } = config;
   if (args.confirm !== undefined && args.confirm !== cluster) {
     throw new RefusedError(`nothing was done: --confirm is ${show(args.confirm)}, the cluster of ${args.config} is '${cluster}'`);

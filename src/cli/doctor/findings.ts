@@ -149,6 +149,7 @@ export function checkDependencyVersions(findings: readonly DependencyFinding[]):
 /** Reports the lease timing that follows from a config. Config validation has already rejected unsafe values. */
 export function checkLeaseTiming(config: NodeConfig): Finding {
   const check = 'lease';
+  if (config.role === 'gateway') return { check, verdict: 'ok', what: 'a gateway holds no lease', todo: '' };
   if (config.role === 'alloc') {
     const { leaseMs } = DEFAULT_LEASE_TERMS;
     const what = `renewEvery ${formatDuration(config.renewEveryMs)} x 4 = ${config.renewEveryMs * 4}ms; the lease is ${leaseMs}ms unless the cluster is configured otherwise`;

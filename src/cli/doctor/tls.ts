@@ -45,7 +45,7 @@ export function tlsSetupsOf(config: NodeConfig): TlsSetup[] {
     owner: { role, name },
     host: address === undefined ? undefined : splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'),
   });
-  if (config.role === 'alloc') return [setup('tls', tls, config.advertise ?? config.listen)];
+  if (config.role !== 'store') return [setup('tls', tls, config.advertise ?? config.listen)];
   return [setup('tls', tls, config.advertise), ...(tls.peer === undefined ? [] : [setup('tls.peer', tls.peer, config.peerAdvertise)])];
 }
 

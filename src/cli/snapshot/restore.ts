@@ -128,7 +128,7 @@ function parseBump(text: string): bigint {
 
 function loadBootstrapConfig(file: string, { output }: Streams): StoreConfig {
   const config = loadNewConfig(file, (line) => output.talk(line));
-  if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} is the config of an AllocSvr: only stores have data to restore`);
+  if (config.role !== 'store') throw new SeqError('INVALID_ARGUMENT', `${file} is not the config of a store: only stores have data to restore`);
   if (config.join)
     throw new SeqError(
       'INVALID_ARGUMENT',

@@ -3,7 +3,7 @@ import { isAbove, toBigInt } from '../../base/uint64.js';
 import { splitAddress } from '../../model/address.js';
 import type { SectionId } from '../../model/ids.js';
 import type { RoutingDelta } from '../../model/routing-delta.js';
-import type { RoutingTable } from '../../model/routing.js';
+import { gatewayAddressOf, gatewayTableOf, type RoutingTable } from '../../model/routing.js';
 import type { SetMap } from '../../model/sets.js';
 import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
 import { RESULT_KIND } from '../../rpc/codec/exchange.js';
@@ -33,6 +33,8 @@ export interface AttemptEvents {
   onSets(sets: SetMap): void;
   /** A node has redirected a call by a newer table than the cached one, and its reply did not bring that table. */
   onBehind?(): void;
+  /** May add advice to the error of an attempt whose node has failed. */
+  explain?(address: string, error: SeqError): SeqError;
   /** An attempt has ended. `error` is set if the outcome suggests that the node is unhealthy. */
   onOutcome(address: string, error: SeqError | undefined): void;
 }
@@ -155,7 +157,7 @@ export class ReplyValidator {
     const error = this.#recordError(address, thrown);
     // An attempt that the client cancelled is no evidence of the node's health.
     if (error.code !== 'ABORTED') this.#events.onOutcome(address, isNodeFailure(error) ? error : undefined);
-    return error;
+    return (isNodeFailure(error) ? this.#events.explain?.(address, error) : undefined) ?? error;
   }
 
   #recordError(address: string, thrown: SeqError): SeqError {
@@ -172,7 +174,7 @@ export class ReplyValidator {
    */
   checkReply(address: string, reply: RoutingUpdate): SeqError | undefined {
     try {
-      if (reply.routing !== undefined || reply.routingDelta !== undefined) this.applyRouting(reply);
+      if (reply.routing !== undefined || reply.routingDelta !== undefined) this.applyRouting(address, reply);
     } catch (thrown) {
       if (!(thrown instanceof SeqError)) throw thrown;
       if (thrown.misdirected !== undefined) return thrown;
@@ -185,10 +187,10 @@ export class ReplyValidator {
     return lacksKeys ? new SeqError('UNAVAILABLE', 'the node has no routing table with key slots yet', { definite: false }) : undefined;
   }
 
-  /** Applies a routing update. Throws PROTOCOL if it is invalid. */
-  applyRouting({ routing, routingDelta }: RoutingUpdate): void {
+  /** Applies the routing update of the node at `address`. Throws PROTOCOL if it is invalid. */
+  applyRouting(address: string, { routing, routingDelta }: RoutingUpdate): void {
     const previous = this.#cache.version;
-    const applied = routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing));
+    const applied = routing === undefined ? this.#applyDelta(routingDelta) : this.#cache.apply(parseTable(routing, address));
     if (routing !== undefined) this.#needsFullTable = false;
     const { table } = this.#cache;
     if (!applied || table === undefined) return;
@@ -224,11 +226,12 @@ function formerOwnerError({ idLow, idHigh, key, epoch }: Answer, isAboveFloor: b
 }
 
 /** Throws PROTOCOL unless the table is complete and all its addresses are valid. */
-function parseTable(wire: common.RoutingTable): RoutingTable {
+function parseTable(wire: common.RoutingTable, from: string): RoutingTable {
   try {
     const table = tableFromWire(wire);
     for (const { address } of [...table.allocs, ...table.stores]) splitAddress(address);
-    return table;
+    // A gateway cannot know the balancers and forwarded ports through which it is reached.
+    return gatewayAddressOf(table) === undefined ? table : gatewayTableOf(table, from);
   } catch (cause) {
     if (!(cause instanceof SeqError)) throw cause;
     throw new SeqError('PROTOCOL', `a bad routing table: ${messageOf(cause)}`, { cause });

@@ -4,7 +4,7 @@ import { sumUnderWay, type UnderWay } from '../../base/under-way.js';
 import { contains, outsideRangeError } from '../../model/geometry.js';
 import { toUid, type Uid } from '../../model/ids.js';
 import { keysNotServedError } from '../../model/keys.js';
-import type { RoutingTable } from '../../model/routing.js';
+import { gatewayAddressOf, type RoutingTable } from '../../model/routing.js';
 import { foundingOf, keySetOf, NO_SETS, type SetEntry, type SetMap, setOf } from '../../model/sets.js';
 import type { Version } from '../../model/version.js';
 import type { Channel } from '../../rpc/client/channel.js';
@@ -15,6 +15,7 @@ import { type ClientConfig, SET_CALLS_IN_FLIGHT_MAX } from '../options.js';
 import type { OrderChecker } from '../order-checker.js';
 import { type CallScope, ensureTable, retry, type CallDependencies } from '../retry.js';
 import { Attempts } from '../transport/attempt.js';
+import { AddressAdvice } from './address-advice.js';
 import { RouteRefresh } from './route-refresh.js';
 import { NodeHealth, RoutingCache, type Target } from './table.js';
 
@@ -44,6 +45,7 @@ export class SetConnections {
   readonly #config: ClientConfig;
   readonly #events: SetEvents;
   readonly #observers: Observers;
+  readonly #advice: AddressAdvice;
   readonly home: SetConnection;
   readonly #others = new Map<string, SetConnection>();
   #map: SetMap = NO_SETS;
@@ -54,6 +56,7 @@ export class SetConnections {
   constructor(config: ClientConfig, events: Omit<SetEvents, 'onSets'>, observers: Observers) {
     this.#config = config;
     this.#observers = observers;
+    this.#advice = new AddressAdvice(config);
     this.#events = { ...events, onSets: (sets) => this.#onSets(sets) };
     this.home = this.#connect(config.endpoints, config.cluster);
   }
@@ -155,6 +158,7 @@ export class SetConnections {
       seeds,
       cluster,
       onUnreachable: () => void this.#askOthers(connection),
+      onNeverReached: (address, error) => (this.#isClosedOff(connection, address) ? this.#advice.explain(address, error) : error),
       config: this.#config,
       setsVersion: () => this.#map.version,
       events: this.#events,
@@ -163,9 +167,19 @@ export class SetConnections {
     return connection;
   }
 
+  /** Whether a failure of an address is more than an outage: an endpoint still answers. A client needs no store. */
+  #isClosedOff({ cache }: SetConnection, address: string): boolean {
+    const { health } = this.home;
+    const isEndpointUp = this.#config.endpoints.some((endpoint) => health.hasEverAnswered(endpoint) && !health.isFailing(endpoint));
+    return isEndpointUp && cache.table?.stores.some((store) => store.address === address) !== true;
+  }
+
   /** Accepts a newer map from any set. Uid ranges never change, so existing connections need only new seeds and ids. */
-  #onSets(sets: SetMap): void {
-    if (sets.version <= this.#map.version) return;
+  #onSets(received: SetMap): void {
+    if (received.version <= this.#map.version) return;
+    // Gateways serve all sets.
+    const isBehindGateways = gatewayAddressOf(this.home.cache.table) !== undefined;
+    const sets = isBehindGateways ? { ...received, sets: received.sets.map((entry) => ({ ...entry, seeds: this.#config.endpoints })) } : received;
     this.#keySet = keySetOf(sets);
     this.#map = sets;
     for (const entry of sets.sets) {
@@ -203,6 +217,8 @@ export class SetConnection {
     readonly observers: Observers;
     /** Called when no known node of the set returned a routing table. */
     readonly onUnreachable: () => void;
+    /** Called for each failure of an address that has never answered. Returns the error for the caller. */
+    readonly onNeverReached: (address: string, error: SeqError) => SeqError;
   }) {
     const { clock, random, retry, wire } = options.config;
     this.#seeds = options.seeds;
@@ -221,6 +237,7 @@ export class SetConnection {
       onSets: (sets: SetMap) => options.events.onSets(sets),
       onBehind: () => void this.#route.refresh(),
       onOutcome: this.health.record,
+      explain: (address: string, error: SeqError) => (this.health.hasEverAnswered(address) ? error : options.onNeverReached(address, error)),
     };
     this.attempts = new Attempts({ pool: this.#pool, cache: this.cache, clock, events, setsVersion: options.setsVersion, ...options.observers });
     this.#route = new RouteRefresh({

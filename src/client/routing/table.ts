@@ -15,8 +15,8 @@ import { type Founding, foundingMismatch, identityOf, isSameCluster } from '../.
 import { type SectionId, toUid, type Uid } from '../../model/ids.js';
 import { isSameKeySlots, KEY_BYTES_MAX, keySlotOf, type KeySlots, keysNotServedError, servedKeySlotsOf, writeText } from '../../model/keys.js';
 import { patchTable, type RoutingDelta } from '../../model/routing-delta.js';
-import { type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
-import { isNewer, NO_VERSION, type Version } from '../../model/version.js';
+import { gatewayAddressOf, type Owner, RoutingIndex, type RoutingTable } from '../../model/routing.js';
+import { isNewer, isSame, NO_VERSION, type Version } from '../../model/version.js';
 import { misdirected } from '../../rpc/misdirected.js';
 
 /** Names a counter: a parsed uid, which is always a bigint, or a validated key. */
@@ -161,7 +161,10 @@ export class RoutingCache {
   apply(table: RoutingTable): boolean {
     this.#requireCluster(table);
     if (this.#index !== undefined) {
-      if (!isNewer(table.version, this.version)) return false;
+      // Gateways serve the same versions, so this is how a client moves to another one.
+      const [from, to] = [gatewayAddressOf(this.table), gatewayAddressOf(table)];
+      const isOtherGateway = from !== undefined && to !== undefined && from !== to && isSame(table.version, this.version);
+      if (!isNewer(table.version, this.version) && !isOtherGateway) return false;
       const { geometry } = this.#index.table;
       if (!isSameGeometry(geometry, table.geometry)) {
         throw new SeqError(
@@ -244,6 +247,7 @@ export function showTarget(target: Target): string {
 /** Tracks which of a set's nodes failed their last request. */
 export class NodeHealth {
   readonly #failing = new Set<string>();
+  readonly #answered = new Set<string>();
   readonly #onChange: (address: string, error: SeqError | undefined) => void;
   #isClosed = false;
 
@@ -255,8 +259,13 @@ export class NodeHealth {
     return this.#failing.has(address);
   }
 
+  hasEverAnswered(address: string): boolean {
+    return this.#answered.has(address);
+  }
+
   /** Records the outcome of a request. `error` is `undefined` if the node responded. */
   readonly record = (address: string, error: SeqError | undefined): void => {
+    if (error === undefined) this.#answered.add(address);
     if (this.#isClosed || this.#failing.has(address) === (error !== undefined)) return;
     if (error === undefined) this.#failing.delete(address);
     else this.#failing.add(address);
@@ -265,7 +274,7 @@ export class NodeHealth {
 
   /** Forgets the nodes that have left the table, which bounds the memory used. */
   keepOnly(inUse: ReadonlySet<string>): void {
-    for (const address of this.#failing) if (!inUse.has(address)) this.#failing.delete(address);
+    for (const addresses of [this.#failing, this.#answered]) for (const address of addresses) if (!inUse.has(address)) addresses.delete(address);
   }
 
   /** Ignores all further outcomes, because closing the client fails its requests. */

@@ -151,7 +151,7 @@ export class Attempts {
       let reply = await fetch(true);
       // Only a whole table shows whose set map this is.
       if (reply.sets !== undefined && reply.routing === undefined && this.#cache.clusterId !== undefined) reply = await fetch(false);
-      if (reply.routing !== undefined || reply.routingDelta !== undefined) this.#validator.applyRouting(reply);
+      if (reply.routing !== undefined || reply.routingDelta !== undefined) this.#validator.applyRouting(address, reply);
       else if (this.#cache.table === undefined) throw new SeqError('UNAVAILABLE', 'the node has no routing table yet', { definite: true });
       // AFTER the table, which may show that the node belongs to another cluster.
       if (reply.sets !== undefined) this.#events.onSets(setMapFromWire(reply.sets));

@@ -3,9 +3,10 @@ import { OPERATIONS } from '../../model/operation.js';
 
 /**
  * The roles of callers. A `client` requests numbers. `alloc` and `store` are the cluster's own nodes. An `admin`
- * operates the cluster and has all rights of a client. A `monitor` has read-only access.
+ * operates the cluster and has all rights of a client. A `monitor` has read-only access. A `gateway` is a client that
+ * charges the quotas of its own callers.
  */
-export const ROLES = ['client', 'alloc', 'store', 'admin', 'monitor'] as const;
+export const ROLES = ['client', 'alloc', 'store', 'admin', 'monitor', 'gateway'] as const;
 export type Role = (typeof ROLES)[number];
 
 /** An authenticated caller, identified by a certificate or a token. */
@@ -30,7 +31,7 @@ const ALL_OPERATIONS: Rule = {
   roles: ROLES.filter((role) => Object.values(OPERATIONS).every(({ roles }) => roles.some((allowed) => allowed === role))),
   isAudited: false,
 };
-const ROUTES: Rule = { roles: ['client', 'alloc', 'store', 'admin', 'monitor'], isAudited: false };
+const ROUTES: Rule = { roles: ROLES, isAudited: false };
 const ALLOCS_ONLY: Rule = { roles: ['alloc'], isAudited: false, isSelfOnly: true };
 const STORES_ONLY: Rule = { roles: ['store'], isAudited: false };
 const READ: Rule = { roles: ['admin', 'monitor'], isAudited: false };

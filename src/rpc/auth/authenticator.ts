@@ -27,7 +27,7 @@ const EXPIRED_KEPT_MS = 86_400_000;
 
 const BEARER = /^bearer ([A-Za-z0-9._~+/-]{1,256}=*)$/i;
 
-/** Marks a call as already charged to a quota. The HTTP gateway sends it with every call to an AllocSvr. */
+/** Marks a call as already charged to a quota. A gateway sends it with every call to an AllocSvr. */
 export const COUNTED_HEADER = 'seqsvr-counted';
 
 /** Identifies gRPC and HTTP callers by certificate or token. A certificate is parsed once per connection. */
@@ -80,7 +80,7 @@ export class Authenticator {
 
   #trackExpiry({ role, name }: Principal, { valid_to: validTo }: CallerCertificate): void {
     // Nodes report their own certificates.
-    if (validTo === undefined || role === 'store' || role === 'alloc') return;
+    if (validTo === undefined || role === 'store' || role === 'alloc' || role === 'gateway') return;
     this.#expiries.set(`caller:${role}/${name}`, wallMsOf(validTo));
     if (this.#expiries.size <= TRACKED_CALLERS_MAX) return;
     const [last] = [...this.#expiries].reduce((one, other) => (other[1] > one[1] ? other : one));
@@ -119,11 +119,11 @@ export function quotaKeyFor(principal: Principal | undefined, address: string): 
 
 /**
  * The quota key of a gRPC call, or `undefined` if a gateway has already charged it. COUNTED_HEADER is trusted from
- * AllocSvrs, and from any caller if authentication is disabled, where a liar could do worse anyway.
+ * AllocSvrs and gateways, and from any caller if authentication is disabled, where a liar could do worse anyway.
  */
 export function quotaKeyOf(call: IdentifiedCall): string | undefined {
   const { principal } = call.getAuthContext();
-  const isTrusted = principal === undefined || principal.role === 'alloc';
+  const isTrusted = principal === undefined || principal.role === 'alloc' || principal.role === 'gateway';
   if (isTrusted && call.metadata.get(COUNTED_HEADER).length > 0) return undefined;
   // Drop the port, because one caller uses many.
   const peer = call.getPeer();

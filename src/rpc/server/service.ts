@@ -15,7 +15,7 @@ import { SeqError } from '../../base/errors.js';
 import { Tracing } from '../../base/tracing.js';
 import type { Version } from '../../model/version.js';
 import { quotaKeyOf } from '../auth/authenticator.js';
-import { type OwnName, requireTarget } from '../misdirected.js';
+import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.js';
 import { errorToWire } from '../status.js';
 
 export interface Service {
@@ -31,6 +31,8 @@ export interface CallContext {
   isCancelled(): boolean;
   /** The quota that the call is charged to, or `undefined` if it is exempt (see quotaKeyOf). */
   readonly quotaKey?: string | undefined;
+  /** The id of the cluster that the call is intended for, if it names one. */
+  readonly cluster?: string | undefined;
 }
 
 /** The parts of a unary call that handlers use. */
@@ -51,7 +53,7 @@ type UnaryHandler<Request, Response> = (call: HandlerCall<Request>, answer: send
 export class Handlers {
   readonly #clock: Clock;
   readonly #routingVersion: () => Version | undefined;
-  readonly #ownName: (() => OwnName) | undefined;
+  readonly #ownName: ((cluster: string | undefined) => OwnName) | undefined;
   readonly #onBug: (error: unknown) => void;
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
@@ -61,8 +63,8 @@ export class Handlers {
     readonly clock: Clock;
     readonly onBug: (error: unknown) => void;
     readonly routingVersion?: () => Version | undefined;
-    /** If set, calls that target another node or cluster are rejected. */
-    readonly ownName?: () => OwnName;
+    /** If set, calls that target another node or cluster are rejected. `cluster` is the one that the call names. */
+    readonly ownName?: (cluster: string | undefined) => OwnName;
   }) {
     this.#clock = options.clock;
     this.#onBug = options.onBug;
@@ -133,7 +135,7 @@ export class Handlers {
   }
 
   #requireTarget(metadata: Metadata): void {
-    if (this.#ownName !== undefined) requireTarget(metadata, this.#ownName());
+    if (this.#ownName !== undefined) requireTarget(metadata, this.#ownName(targetClusterOf(metadata)));
   }
 
   /** Ends a stream with an error. */
@@ -172,6 +174,10 @@ class UnaryContext implements CallContext {
 
   get quotaKey(): string | undefined {
     return quotaKeyOf(this.#call);
+  }
+
+  get cluster(): string | undefined {
+    return targetClusterOf(this.#call.metadata);
   }
 
   isCancelled(): boolean {

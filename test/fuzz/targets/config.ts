@@ -71,6 +71,7 @@ export const config: Target = {
 
 /** What was accepted keeps the rules that everybody else relies on. */
 function check(parsed: NodeConfig): void {
+  if (parsed.role === 'gateway') return mustHold(parsed.endpoints.length >= 1, 'a gateway has a node to contact');
   if (parsed.role === 'alloc') {
     mustHold(parsed.stores.length >= 1, 'an AllocSvr has somebody to ask');
     mustHold(parsed.renewEveryMs >= 10 && parsed.raiseAheadMs > 0, 'a pace is a time');

@@ -114,6 +114,15 @@ describe('config', () => {
     expect(parseConfig(withLine(withLine(ALLOC, `tls: {${files('c')}}`), "httpListen: '10.0.0.7:9'"), 'x')).to.include({ httpListen: '10.0.0.7:9' });
   });
 
+  it('reads the file of a gateway, which needs a port for callers and protects each', () => {
+    const gateway = "role: gateway\nname: g1\nendpoints: ['s:1']\nadminListen: 127.0.0.1:2\n";
+    expect(parseConfig(`${gateway}redisListen: 127.0.0.1:1\n`, 'x')).to.deep.include({ role: 'gateway', endpoints: ['s:1'], listen: undefined });
+    expect(refusalOf(gateway)).to.include('a gateway needs one of listen, httpListen, redisListen');
+    expect(refusalOf(`${gateway}listen: 127.0.0.1:1\nlimits: {rangeMax: 5000}\n`)).to.include("unknown key 'rangeMax'");
+    for (const key of ['listen', 'httpListen', 'redisListen'])
+      expect(refusalOf(`${gateway}${key}: 10.0.0.7:9\n`)).to.include('without authentication');
+  });
+
   it('takes addresses that others can reach only when the file says by name that nothing protects them', () => {
     const open = "listen: '10.0.0.7:1'";
     for (const text of [STORE, ALLOC]) {
@@ -188,7 +197,7 @@ describe('config', () => {
     ['an unknown key', `${STORE}\nlaese: 3s`, ["unknown key 'laese'"]],
     ['an unknown key of a member', three("{ id: 3, name: c, peerAddress: 'h:6', address: 'h:5', zone: z }"), ['members.2', "unknown key 'zone'"]],
     ['an unknown key of the geometry', `${STORE}\ngeometry: { first: 1 }`, ['geometry', "unknown key 'first'"]],
-    ['no role', 'name: a', ['role', "'store' or 'alloc'"]],
+    ['no role', 'name: a', ['role', "'store', 'alloc' or 'gateway'"]],
     ['another role', 'role: arbiter', ['role', 'arbiter']],
     ['a missing key', STORE.replace('dataDir: /data/a', ''), ['dataDir', 'is required']],
     ['a missing list', ALLOC.replace(/stores.*/, ''), ['stores']],

@@ -120,7 +120,7 @@ describe('config document', () => {
     [
       'a role that is none, and of the rest',
       STORE.replace('role: store', 'role: Store') + 'raiseBy: 0\n',
-      ["s.yaml:2: role: must be 'store' or 'alloc', got 'Store'", 's.yaml:14: raiseBy: must be a whole number'],
+      ["s.yaml:2: role: must be 'store', 'alloc' or 'gateway', got 'Store'", 's.yaml:14: raiseBy: must be a whole number'],
     ],
     [
       'several rules of several keys',

@@ -83,7 +83,7 @@ const SCRIPTS: Readonly<Record<OperationType, readonly Step[]>> = {
 
 const FRAME = messageOf(frameOf([{ uid: LAST_UID, count: 0 }]));
 const EXCHANGES: readonly (readonly [string, Buffer, status])[] = [
-  ['whole frames', Buffer.concat([FRAME, FRAME]), status.OK],
+  ['whole frames', Buffer.concat([FRAME, messageOf(frameOf([{ uid: LAST_UID, count: 0 }], { id: 2 }))]), status.OK],
   ['a message that is cut off', FRAME.subarray(0, -1), status.INTERNAL],
   ['a frame and half a prefix', Buffer.concat([FRAME, FRAME.subarray(0, 3)]), status.INTERNAL],
   ['a message that is marked as compressed', Buffer.concat([Buffer.of(1), FRAME.subarray(1)]), status.INTERNAL],

@@ -6,6 +6,7 @@ import type { Local } from '../../../src/gateway/backend.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
 import { FakeStore } from '../alloc/fake-store.js';
 import { serveStore } from '../alloc/store-over-wire.js';
+import { startGateway } from '../gateway/role.js';
 
 /** Every server of the contract has the uids from 0 to this one, and key slots. */
 export const LAST_UID = 3_999n;
@@ -21,7 +22,14 @@ export interface Server {
 export const SERVERS: Readonly<Record<string, () => Promise<Server>>> = {
   'an AllocSvr': startAllocSvr,
   MemorySeqServer: () => MemorySeqServer.start({ lastUid: LAST_UID }),
+  'a gateway': startGatewayRole,
 };
+
+async function startGatewayRole(): Promise<Server> {
+  const alloc = await startAllocSvr();
+  const gateway = await startGateway(alloc.address).running;
+  return { address: gateway.address, close: () => void gateway.stop().finally(() => alloc.close()) };
+}
 
 async function startAllocSvr(): Promise<Server> {
   const store = new FakeStore();

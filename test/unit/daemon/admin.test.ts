@@ -192,7 +192,9 @@ describe('a node with an admin port', function () {
       expect(sampleOf(metrics, 'seqsvr_http_requests_total', '{result="4xx"}')).to.equal(1);
       expect(metrics.get('seqsvr_http_request_duration_seconds')?.samples.get('seqsvr_http_request_duration_seconds_count')).to.equal(2);
       expect(sampleOf(metrics, 'seqsvr_http_connections_open')).to.be.greaterThan(0);
-      expect(sampleOf(metrics, 'seqsvr_client_requests_total', '{method="current",code="OK"}'), 'by its own client').to.equal(1);
+      // Its own client gets only what the AllocSvr does not serve at once.
+      expect(sampleOf(metrics, 'seqsvr_client_requests_total', '{method="current",code="OK"}')).to.equal(0);
+      expect(sampleOf(metrics, 'seqsvr_client_requests_total', '{method="current",code="INVALID_ARGUMENT"}')).to.equal(1);
       expect(sampleOf(metrics, 'seqsvr_client_monotonicity_violations_total')).to.equal(0);
     });
 

@@ -24,12 +24,13 @@ import { StoreServiceService } from '../../../src/rpc/gen/seqsvr/v1/store.js';
 import { LogThreshold } from '../../../src/telemetry/log-level.js';
 import type { Log } from '../../../src/telemetry/log.js';
 import { freePorts } from '../../jepsen/ports.js';
+import { startGateway } from '../gateway/role.js';
 import { errorOf } from '../rpc/fixture.js';
 
 const validity = { fromMs: Date.now() - 60_000, toMs: Date.now() + 30 * 86_400_000 };
 const roots = { callers: await makeCa({ name: 'callers', validity, random }), peers: await makeCa({ name: 'peers', validity, random }) };
 const leaf = (role: Role, name: string, ca: KeyedCertificate = roots.callers): Promise<KeyedCertificate> =>
-  makeLeaf({ ca, principal: { role, name }, hosts: ['127.0.0.1'], isServer: role === 'store' || role === 'alloc', validity, random });
+  makeLeaf({ ca, principal: { role, name }, hosts: ['127.0.0.1'], isServer: ['store', 'alloc', 'gateway'].includes(role), validity, random });
 
 /** All ports of a cluster behind TLS, with roots of their own between the stores. */
 describe('a cluster with TLS', function () {
@@ -199,6 +200,21 @@ describe('a cluster with TLS', function () {
     expect(await post(dora, '/v1/uids/42:next')).to.match(/^200 /);
     await using client = connect(bob);
     expect(await errorOf(client.next(42n, { timeoutMs: 1_000 }))).to.include({ code: 'RESOURCE_EXHAUSTED' });
+  });
+
+  it("serves through a gateway, which checks its callers' roles and is exempt from the AllocSvr's quota", async () => {
+    await files('g1', await leaf('gateway', 'g1'), roots.callers, '');
+    const tls = { ca: join(folder, 'g1.ca'), cert: join(folder, 'g1.crt'), key: join(folder, 'g1.key') };
+    const gateway = await startGateway(`127.0.0.1:${stores[0]}`, { tls }).running;
+    running.unshift(gateway);
+    const through = async (role: Role): Promise<SeqClient> =>
+      SeqClient.lazy({ endpoints: [gateway.address], tls: { ca: roots.callers.cert, ...(await leaf(role, 'erin')) }, timeoutMs: 15_000 });
+    await using client = await through('client');
+    // At 20 operations a second the second batch would have to wait for 50 s.
+    for (let round = 0; round < 2; round++)
+      expect((await client.nextMany(Array(1_000).fill(44n))).filter((item) => typeof item !== 'bigint')).to.deep.equal([]);
+    await using monitor = await through('monitor');
+    expect(await errorOf(monitor.next(44n))).to.include({ code: 'PERMISSION_DENIED' });
   });
 
   it('tells who may not operate it so, and not that nobody answers', async () => {

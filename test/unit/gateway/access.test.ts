@@ -29,18 +29,18 @@ const TOKENS: Readonly<Record<string, Principal>> = {
 };
 /** Who may ask for what, once more and by hand: a slip in the table under test must not be a slip here. */
 const MAY: Readonly<Record<string, readonly Role[] | 'anyone'>> = {
-  next: ['client', 'alloc', 'admin'],
-  current: ['client', 'alloc', 'admin'],
-  advance: ['client', 'alloc', 'admin'],
-  nextMany: ['client', 'alloc', 'admin'],
+  next: ['client', 'alloc', 'admin', 'gateway'],
+  current: ['client', 'alloc', 'admin', 'gateway'],
+  advance: ['client', 'alloc', 'admin', 'gateway'],
+  nextMany: ['client', 'alloc', 'admin', 'gateway'],
   ...Object.fromEntries(
     ['nextKey', 'currentKey', 'nextManyKeys', 'advanceKey', 'reserve', 'settle', 'stable', 'reserveKey', 'settleKey', 'stableKey'].map(
-      (name) => [name, ['client', 'alloc', 'admin']] as const,
+      (name) => [name, ['client', 'alloc', 'admin', 'gateway']] as const,
     ),
   ),
-  reserveMany: ['client', 'alloc', 'admin'],
-  settleMany: ['client', 'alloc', 'admin'],
-  stableMany: ['client', 'alloc', 'admin'],
+  reserveMany: ['client', 'alloc', 'admin', 'gateway'],
+  settleMany: ['client', 'alloc', 'admin', 'gateway'],
+  stableMany: ['client', 'alloc', 'admin', 'gateway'],
   routes: ROLES,
   ready: 'anyone',
   describe: ROLES,
@@ -147,8 +147,8 @@ describe('the HTTP gateway with TLS', () => {
       }
       agent.destroy();
     }
-    // The first role advances the uid to 5,000, and the two other roles that may call take 5 each.
-    expect(memory.lastSeqOf(42)).to.equal(5_010n);
+    // The first role advances the uid to 5,000, and the three other roles that may call take 5 each.
+    expect(memory.lastSeqOf(42)).to.equal(5_015n);
   });
 
   it('has no route whose gRPC method has no rule, or is written to the audit trail: that is not done here', () => {

@@ -96,6 +96,16 @@ describe('cluster view', () => {
     });
   }
 
+  it('is degraded when two AllocSvrs advertise one address, unless one of them is gone', () => {
+    const viewWith = (state: string) => {
+      const allocs = ALLOCS.map((each, at) => ({ ...each, address: 'a:1', state: at === 0 ? 'joined' : state, sectionCount: 0, heardMsAgo: 5n }));
+      return view(store(1, { allocs }), store(2), store(3), alloc(1));
+    };
+    expect(viewWith('joined').health).to.equal('degraded');
+    expect(viewWith('joined').problems.join()).to.include('alloc-1 and alloc-2 advertise the same address, a:1');
+    expect(viewWith('gone').health).to.equal('healthy');
+  });
+
   it('is degraded when nobody leads', () => {
     const { health, problems } = view(store(1, { raftRole: 'candidate' }), store(2), store(3), alloc(1), alloc(2));
     expect(health).to.equal('degraded');

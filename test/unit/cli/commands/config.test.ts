@@ -103,7 +103,7 @@ describe('config files', () => {
     expect(properties.drift).to.include({ default: '8.5%' });
     expect(properties.members.items.required).to.deep.equal(['id', 'name', 'peerAddress', 'address']);
     expect(properties.geometry.properties.uidsPerSection).to.include({ type: 'integer', minimum: 1, maximum: 10_000_000 });
-    expect(configJsonSchema(undefined)['oneOf']).to.have.length(2);
+    expect(configJsonSchema(undefined)['oneOf']).to.have.length(3);
   });
 
   it('has a pattern for durations that takes and refuses what the program does', () => {

@@ -14,7 +14,7 @@ describe('the versions and epochs that a client remembers', () => {
   let cache: RoutingCache;
   let validator: ReplyValidator;
 
-  const receive = (table: RoutingTable): void => validator.applyRouting({ routing: tableToWire(table) });
+  const receive = (table: RoutingTable): void => validator.applyRouting('a:1', { routing: tableToWire(table) });
   const isAccepted = (epoch: number): boolean => {
     const operation = { idLow: 1, idHigh: 0, floorLow: 0, floorHigh: 0, count: 1, returnedBefore: 0 };
     return validator.validate({ ...operation, low: 9, high: 0, lastLow: 9, lastHigh: 0, isExact: true, epoch }) === undefined;

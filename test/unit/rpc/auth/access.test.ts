@@ -17,6 +17,7 @@ import {
 /** Who may do what, once more and by hand: a slip in the table under test must not be a slip here. */
 const MAY: Readonly<Record<Role, RegExp>> = {
   client: /^(SeqService\/|RouteService\/|Health\/)/,
+  gateway: /^(SeqService\/|RouteService\/|Health\/)/,
   alloc: /^(SeqService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
   store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader)$|RouteService\/|Health\/)/,
   admin: /^(SeqService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,

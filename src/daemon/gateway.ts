@@ -1,0 +1,95 @@
+import { callerQuotas } from '../alloc/api/limits.js';
+import { every, sleep } from '../base/clock.js';
+import { optional, type SeqError } from '../base/errors.js';
+import { partsOf } from '../client/parts.js';
+import type { SetConnections } from '../client/routing/set.js';
+import type { GatewayConfig } from '../config/config.js';
+import type { Backend } from '../gateway/backend.js';
+import { GrpcGateway } from '../gateway/grpc/server.js';
+import { Metrics } from '../telemetry/metrics.js';
+import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
+import { gatewayPages, withAdmin } from './admin.js';
+import { gatewayClient, gatewayPortsOf, withGateways } from './gateways.js';
+import type { ProcessContext, Running } from './process.js';
+import { nodeSecurity, type NodeSecurity, withSecurity } from './security.js';
+import { gatewayTelemetry } from './telemetry.js';
+import { programVersion } from './version.js';
+
+/** How often a gateway fetches the routing table, which also shows whether it reaches its cluster. */
+const PROBE_EVERY_MS = 1_000;
+/** The same while it has no table yet. */
+const STARTING_PROBE_EVERY_MS = 200;
+
+/** The composition root of the role `gateway`. Resolves with the first routing table, however long that takes. */
+export function serveGateway(config: GatewayConfig, context: ProcessContext): Promise<Running> {
+  const security = nodeSecurity(config.tls, context);
+  return withSecurity(security, () => serveWithAdmin(config, context, security));
+}
+
+function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
+  const { clock, log, fail: onBug } = context;
+  const { listen, advertise, adminListen, endpoints, cluster } = config;
+  const metrics = new Metrics({ version: programVersion() });
+  const host = { context, security, telemetry: gatewayTelemetry(metrics) };
+  const client = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
+  const probe = new ClusterProbe(partsOf(client).sets, context);
+  const quotas = callerQuotas(config.limits);
+  const table = () => partsOf(client).sets.home.cache.table;
+  const backend: Backend = { client, table, charge: (quotaKey, cost) => quotas?.charge(quotaKey, cost, clock.nowMs()) };
+
+  let grpc: GrpcGateway | undefined;
+  const isReady = (): boolean => probe.isReachable;
+  const openGrpc = async (address: string) =>
+    (grpc = await GrpcGateway.start({ address, advertise, clock, wire: security.transport, isReady, onBug }));
+  const ports = [...(listen === undefined ? [] : [{ protocol: 'grpc', open: () => openGrpc(listen) }]), ...gatewayPortsOf(config, host)];
+  const start = () =>
+    withGateways({ ports, log }, async ([first]) => {
+      const stopProbing = await probe.start();
+      return { address: first?.address ?? '', backend, stop: () => Promise.resolve(stopProbing()) };
+    });
+  if (adminListen === undefined) return start();
+
+  addCertificateMetrics(metrics, security.certificatesLeft);
+  addLimiterMetrics(metrics, () => grpc?.stats);
+  addCallMetrics(metrics, () => grpc?.stats?.methods ?? []);
+  addRoutingMetrics(metrics, table);
+  metrics.gauge('seqsvr_gateway_cluster_reachable', 'Whether a node of the cluster answers this gateway (1) or not (0).', () => Number(isReady()));
+  metrics.counterOf('seqsvr_gateway_over_quota_total', 'Operations that this gateway rejected for a quota.', () => quotas?.refusedCount ?? 0);
+  const telemetry = { metrics, checks: [{ name: 'cluster reachable', isPassed: isReady }], pages: gatewayPages(table) };
+  return withAdmin({ address: adminListen, config, telemetry, context, security: security.callers, start });
+}
+
+/** Finds out whether a gateway reaches its cluster, and logs each change. */
+class ClusterProbe {
+  readonly #sets: SetConnections;
+  readonly #context: Pick<ProcessContext, 'clock' | 'log'>;
+  /** `undefined` before the first result. */
+  #isReachable: boolean | undefined;
+
+  constructor(sets: SetConnections, context: Pick<ProcessContext, 'clock' | 'log'>) {
+    this.#sets = sets;
+    this.#context = context;
+  }
+
+  /** One set is enough, so that the outage of another does not take all gateways out of service. */
+  get isReachable(): boolean {
+    return this.#isReachable === true;
+  }
+
+  /** Resolves once the cluster has answered, with a function that stops probing. */
+  async start(): Promise<() => void> {
+    const { clock } = this.#context;
+    while ((await this.#probe()) !== undefined) await sleep(clock, STARTING_PROBE_EVERY_MS);
+    return every(clock, PROBE_EVERY_MS, () => void this.#probe());
+  }
+
+  async #probe(): Promise<SeqError | undefined> {
+    const errors = await Promise.all(this.#sets.all.map(({ deps }) => deps.route.refresh()));
+    const error = errors.includes(undefined) ? undefined : errors[0];
+    if (error?.code === 'CLOSED' || this.#isReachable === (error === undefined)) return error;
+    this.#isReachable = error === undefined;
+    if (error === undefined) this.#context.log.write('info', 'clusterReached', { cluster: this.#sets.home.cache.clusterId });
+    else this.#context.log.write('warn', 'clusterUnreachable', { error });
+    return error;
+  }
+}

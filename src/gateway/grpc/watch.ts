@@ -1,0 +1,123 @@
+import { refusalOf } from '../../alloc/node.js';
+import { type Clock, every } from '../../base/clock.js';
+import { SeqError } from '../../base/errors.js';
+import type { Target } from '../../client/routing/table.js';
+import type { Stability } from '../../client/transport/operations.js';
+import type { Subscriptions } from '../../client/transport/watch.js';
+import { parseAfter } from '../../model/operation.js';
+import type { WatchServerStream } from '../../rpc/codec/seq-service.js';
+import type { WatchCountersRequest, WatchedCounter, WatchEvent } from '../../rpc/gen/seqsvr/v1/seq.js';
+import { WATCH_HEARTBEAT_EVERY_MS, WATCHES_PER_MESSAGE_MAX } from '../../rpc/limits.js';
+import type { Handlers } from '../../rpc/server/service.js';
+import { errorToDetail } from '../../rpc/status.js';
+
+interface WatchRelayOptions {
+  readonly clock: Clock;
+  readonly handlers: Handlers;
+  /** Their limit bounds the watches of all streams together. */
+  readonly subscriptions: Pick<Subscriptions, 'subscribe'>;
+  /** Charges the start of a watch to the caller's quota and parses its counter. Throws a SeqError to reject it. */
+  readonly admit: (counter: WatchedCounter['counter']) => Target;
+  readonly epochOf: (target: Target) => number;
+  /** Without heartbeats a caller looks for another gateway. */
+  readonly isReady: () => boolean;
+  readonly onClosed: () => void;
+}
+
+/**
+ * The gateway's side of one Watch stream. It passes on the owners' events, whoever the owners are. A caller that does
+ * not read gets only the newest event of each watch. A delay is safe, because `latestStableInMs` counts from arrival.
+ */
+export class WatchRelay {
+  readonly #stream: WatchServerStream;
+  readonly #options: WatchRelayOptions;
+  /** Ends each watch, by its id. */
+  readonly #watches = new Map<number, () => void>();
+  readonly #unsent = new Map<number, WatchEvent>();
+  readonly #stopHeartbeats: () => void;
+  #isFull = false;
+  #isClosed = false;
+
+  constructor(stream: WatchServerStream, options: WatchRelayOptions) {
+    this.#stream = stream;
+    this.#options = options;
+    this.#stopHeartbeats = every(options.clock, WATCH_HEARTBEAT_EVERY_MS, () => {
+      if (!this.#isFull && options.isReady()) this.#send([]);
+    });
+    stream.on('data', (request: WatchCountersRequest | SeqError) => this.#onRequest(request));
+    stream.on('drain', () => {
+      this.#isFull = false;
+      this.#flush();
+    });
+    for (const event of ['cancelled', 'close']) stream.on(event, () => this.#close());
+  }
+
+  /** Ends the stream with an error status. */
+  refuse(error: unknown): void {
+    if (this.#isClosed) return;
+    this.#close();
+    this.#options.handlers.refuse(this.#stream, error);
+  }
+
+  #onRequest(request: WatchCountersRequest | SeqError): void {
+    if (this.#isClosed) return;
+    if (request instanceof SeqError) return this.refuse(request);
+    const { add, remove } = request;
+    if (Math.max(add.length, remove.length) > WATCHES_PER_MESSAGE_MAX) {
+      const rule = `a message adds and removes at most ${WATCHES_PER_MESSAGE_MAX} watches each`;
+      return this.refuse(new SeqError('INVALID_ARGUMENT', `${rule}, got ${add.length} and ${remove.length}`));
+    }
+    for (const id of remove) this.#remove(id);
+    for (const wanted of add) this.#add(wanted);
+    // Each message gets a turn of its own, and a caller that does not read cannot pile up errors.
+    this.#stream.pause();
+    this.#options.clock.defer(() => this.#flush());
+  }
+
+  #add({ watchId, counter, after, early }: WatchedCounter): void {
+    const { admit, subscriptions, epochOf } = this.#options;
+    const onError = (error: SeqError): void => {
+      this.#remove(watchId);
+      this.#emit({ watchId, stable: undefined, latest: 0n, latestStableInMs: 0, token: 0n, epoch: 0n, error: errorToDetail(error) });
+    };
+    this.#remove(watchId);
+    try {
+      const target = admit(counter);
+      const onStability = ({ stable = this.#unsent.get(watchId)?.stable, latest, latestStableInMs, token = 0n }: Stability): void =>
+        this.#emit({ watchId, stable, latest, latestStableInMs, token, epoch: BigInt(epochOf(target)), error: undefined });
+      this.#watches.set(watchId, subscriptions.subscribe({ target, after: parseAfter(after), early, onStability, onError }));
+    } catch (error) {
+      onError(refusalOf(error));
+    }
+  }
+
+  /** Also drops the unsent event, which the next watch with this id would take for its own. */
+  #remove(watchId: number): void {
+    this.#watches.get(watchId)?.();
+    this.#watches.delete(watchId);
+    this.#unsent.delete(watchId);
+  }
+
+  #emit(event: WatchEvent): void {
+    if (this.#unsent.size === 0) this.#options.clock.defer(() => this.#flush());
+    this.#unsent.set(event.watchId, event);
+  }
+
+  #flush(): void {
+    const events = this.#isFull ? [] : [...this.#unsent.values()];
+    while (events.length > 0 && !this.#isFull) this.#send(events.splice(0, WATCHES_PER_MESSAGE_MAX));
+    if (!this.#isFull && !this.#isClosed) this.#stream.resume();
+  }
+
+  #send(events: WatchEvent[]): void {
+    for (const { watchId } of events) this.#unsent.delete(watchId);
+    this.#isFull = !this.#stream.write({ events, routing: undefined, routingDelta: undefined });
+  }
+
+  #close(): void {
+    this.#isClosed = true;
+    this.#stopHeartbeats();
+    for (const id of [...this.#watches.keys(), ...this.#unsent.keys()]) this.#remove(id);
+    this.#options.onClosed();
+  }
+}

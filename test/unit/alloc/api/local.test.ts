@@ -1,0 +1,59 @@
+import { expect } from 'chai';
+import type { SeqClient } from '../../../../src/client/client.js';
+import { serve } from '../../../../src/gateway/backend.js';
+import { parseUid } from '../../../../src/model/ids.js';
+import { ServiceFixture } from './service-fixture.js';
+
+const next = (name: bigint | string, floor = 0n) =>
+  ({ type: 'next', counter: typeof name === 'string' ? name : parseUid(name), count: 1, floor }) as const;
+
+describe('the owner in the process of a gateway', () => {
+  let fixture: ServiceFixture;
+  const firstOf = (name: bigint | string, floor?: bigint) => fixture.service.local.tryServe(next(name, floor))?.first;
+
+  async function start(options?: ConstructorParameters<typeof ServiceFixture>[0]): Promise<void> {
+    fixture = new ServiceFixture(options);
+    await fixture.start();
+    fixture.enableKeys();
+  }
+  afterEach(() => fixture.finish());
+
+  it('serves its own counters, the same as over gRPC, and leaves all others to the client', async () => {
+    await start();
+    expect([1n, 'ada', 2_000n, 4_000n].map((name) => firstOf(name))).to.deep.equal([1n, 1n, undefined, undefined]);
+    expect(await fixture.frame([{ on: 'ada' }])).to.deep.equal([2n]);
+    expect([firstOf(1n, 9n), firstOf(1n, 1n)]).to.deep.equal([undefined, 2n]);
+    fixture.service.local.tryServe({ type: 'reserve', counter: 'bob', id: '\u00e9', floor: 0n });
+    expect(await fixture.frame([{ on: 'bob', kind: 'settle', id: '\u00e9' }])).to.deep.equal(['inTime 1']);
+  });
+
+  it('serves nothing past its lease', async () => {
+    await start();
+    fixture.clock.stall(fixture.store.leaseMs);
+    expect(firstOf(1n)).to.equal(undefined);
+  });
+
+  it('serves nothing on a node that makes every call STRICT', async () => {
+    await start({ isStrict: true });
+    expect(firstOf(1n)).to.equal(undefined);
+  });
+
+  it('is not asked for a STRICT call', async () => {
+    await start();
+    const client = { uid: () => ({ nextRange: () => Promise.resolve('forwarded') }) } as unknown as SeqClient;
+    const backend = { client, local: fixture.service.local, table: () => undefined, charge: () => undefined };
+    expect(await serve(backend, next(1n), { strict: true })).to.equal('forwarded');
+  });
+
+  it('serves no key if the set map gives the keys to another set', async () => {
+    await start();
+    const entry = { seeds: ['a:1'], clusterId: 'a'.repeat(32) };
+    const sets = [
+      { ...entry, name: 'own', firstUid: 0n, lastUid: 3_999n },
+      { ...entry, name: 'home', firstUid: 4_000n, lastUid: 4_999n },
+    ];
+    fixture.store.version += 1;
+    fixture.store.push({ ...fixture.store.assignment(), sets: { version: 1, home: 'home', sets } });
+    expect([firstOf(1n), firstOf('ada')]).to.deep.equal([1n, undefined]);
+  });
+});
