@@ -76,11 +76,18 @@ export const SITUATIONS: readonly string[] = [
   'writer.plainNext',
   'writer.repeatGotOtherNumber',
   'writer.repeatGotSameNumber',
+  'writer.rolledBack',
+  'writer.rolledBackAfterCommit',
   'writer.settled.inTime',
   'writer.settled.late',
   'writer.settled.unknown',
   'writer.storedAgain',
+  'writer.storedDespite.abort',
+  'writer.storedDespite.close',
+  'writer.storedMany',
   'writer.storedOnce',
+  'writer.storedSomeAgain',
+  'writer.twinGotOtherNumber',
   'writer.unknownOutcome',
 ];
 

@@ -1,6 +1,6 @@
 import { sleep } from '../../src/base/clock.js';
 import { SeqError } from '../../src/base/errors.js';
-import type { Counter } from '../../src/client/client.js';
+import { type Counter, RolledBack, type SeqClient } from '../../src/client/client.js';
 import type { App } from './app-host.js';
 import { counterAt, type CounterId } from './counter-id.js';
 import type { SyncOptions } from './options.js';
@@ -10,9 +10,14 @@ import type { HeldNumber } from './reading-check.js';
 const INSERT_MS = 30;
 /** An import lifts a counter by this much, which reservations do not reach meanwhile. */
 const IMPORT_COUNT = 5_003n;
+/** The share of writes that are rolled back, and of those whose request is aborted or whose client is closed. None may stall a reader. */
+const EVERYDAY_SHARE = 0.1;
 
 /** The application's database did not answer, and may still commit. */
 class UnknownOutcome extends Error {}
+
+/** The application's transaction was refused and rolled back. */
+class Refused extends Error {}
 
 /** Starts writes at random moments until the process dies. Writes overlap, as those of a server do. */
 export async function runWriter(app: App, counters: readonly CounterId[], sync: SyncOptions): Promise<never> {
@@ -21,13 +26,16 @@ export async function runWriter(app: App, counters: readonly CounterId[], sync: 
     await sleep(clock, random.below(2_000 / sync.writesPerSecond));
     const write = new Write(app, random.pick(counters), sync);
     if (random.chance(sync.plainShare)) watchOver(app, random.chance(0.8) ? write.withNext() : write.withAdvance());
-    else watchOver(app, random.chance(0.7) ? write.withWrite() : write.withReserve());
+    else if (random.chance(0.4)) watchOver(app, write.withWrite([]));
+    else if (random.chance(0.5)) watchOver(app, write.withWrite([random.pick(counters), random.pick(counters), random.pick(app.cluster.uids)]));
+    else watchOver(app, sync.troubleShare > 0 && random.chance(0.4) ? write.withTwins() : write.withReserve());
   }
 }
 
 function watchOver({ cluster, process }: App, write: Promise<void>): void {
   write.catch((error: unknown) => {
     if (error instanceof UnknownOutcome) cluster.reached('writer.unknownOutcome');
+    else if (error instanceof Refused) cluster.reached('writer.rolledBack');
     else if (error instanceof SeqError && error.code !== 'PROTOCOL') cluster.reached(`writer.failed.${error.code}`);
     else cluster.onBug(process.name, error);
   });
@@ -55,21 +63,88 @@ class Write {
     this.#askedNs = app.cluster.recorder.stamp();
   }
 
-  async withWrite(): Promise<void> {
-    const { cluster } = this.#app;
-    const stored: HeldNumber[] = [];
-    const result = await this.#counter.write(async (seq) => {
-      this.#record(seq);
-      const held = this.#hold(seq);
-      await this.#insert(held);
-      stored.push(held);
+  /** Calls write(), or writeMany() if there are other counters. Sometimes its request is aborted or its client closed. */
+  async withWrite(others: readonly CounterId[]): Promise<void> {
+    const { cluster, process } = this.#app;
+    const { random, clock } = process;
+    const event = random.chance(EVERYDAY_SHARE * 2) ? random.pick(['abort', 'close']) : 'none';
+    const client = event === 'close' ? cluster.newClient(process) : this.#app.client;
+    const request = new AbortController();
+    if (event !== 'none')
+      clock.after(random.below(random.pick([3, INSERT_MS, 3 * INSERT_MS])), () => (event === 'abort' ? request.abort() : void client.close()));
+    await this.#transact(client, [this.#id, ...others], request.signal);
+    if (event !== 'none') cluster.reached(`writer.storedDespite.${event}`);
+  }
+
+  async #transact(client: SeqClient, ids: readonly CounterId[], signal: AbortSignal): Promise<void> {
+    const { cluster, process } = this.#app;
+    /** The committed record of each counter. */
+    const rows = new Map<CounterId, HeldNumber>();
+    let commitCount = 0;
+    const store = async (seqs: readonly bigint[]): Promise<void> => {
+      const given = new Map(ids.map((id, at) => [id, seqs[at]!]));
+      if (ids.some((id, at) => given.get(id) !== seqs[at])) throw new Error(`a counter that is listed twice got two numbers: ${seqs.join()}`);
+      const changed = [...given].filter(([id, seq]) => rows.get(id)?.seq !== seq);
+      if (changed.length < given.size) cluster.reached('writer.storedSomeAgain');
+      for (const [id, seq] of changed) this.#record(seq, id);
+      const held = changed.map(([id, seq]) => this.#hold(seq, this.#timeoutMs, id));
+      if (process.random.chance(EVERYDAY_SHARE)) await this.#rollBack(held);
+      await this.#insert(...held);
+      for (const row of held) rows.set(row.counter, row);
+      commitCount += 1;
       this.#askedMs = cluster.world.nowMs;
       this.#askedNs = cluster.recorder.stamp();
-    });
-    const last = stored.at(-1);
-    if (last?.seq !== result) throw new Error(`write() returned ${result}, but the record was last stored under ${last?.seq}`);
-    cluster.reading.acknowledge(last);
-    cluster.reached(stored.length > 1 ? 'writer.storedAgain' : 'writer.storedOnce');
+    };
+    const counters = ids.map((id) => counterAt(client, id));
+    try {
+      const seqs =
+        ids.length > 1 ? await client.writeMany(counters, store, { signal }) : [await counters[0]!.write((seq) => store([seq]), { signal })];
+      const stored = ids.map((id) => rows.get(id)?.seq);
+      if (String(stored) !== String(seqs))
+        throw new Error(`a write returned ${seqs.join()}, but its records were last stored under ${stored.join()}`);
+    } catch (error) {
+      const claimsNothingStored = error instanceof Refused || (error instanceof SeqError && error.definite);
+      if (commitCount > 0 && claimsNothingStored) throw new Error('a write that had committed failed as if nothing were stored', { cause: error });
+      if (error instanceof SeqError && error.cause instanceof Refused) cluster.reached('writer.rolledBackAfterCommit');
+      throw error;
+    }
+    for (const row of rows.values()) cluster.reading.acknowledge(row);
+    cluster.reached(commitCount > 1 ? 'writer.storedAgain' : 'writer.storedOnce');
+    if (rows.size > 1) cluster.reached('writer.storedMany');
+  }
+
+  /** Acts like a job that a queue delivers twice under one id. The second attempt may be aborted, and the first may settle last. */
+  async withTwins(): Promise<void> {
+    const { cluster, process } = this.#app;
+    const { random, clock, world } = process;
+    const id = random.id128();
+    const records = new Map<bigint, { readonly held: HeldNumber; stored?: Promise<void> }>();
+    const attempt = async (options: { readonly signal?: AbortSignal }, beforeSettle: () => unknown): Promise<void> => {
+      const { seq, lastsMs } = await this.#counter.reserve({ id, ...options });
+      if (lastsMs === 0) return;
+      if (!records.has(seq)) {
+        this.#record(seq);
+        this.#askedMs = world.nowMs;
+        records.set(seq, { held: this.#hold(seq, lastsMs) });
+        if (records.size > 1) cluster.reached('writer.twinGotOtherNumber');
+        if (records.size > 1) secondReserved.abort();
+      }
+      const record = records.get(seq)!;
+      // Both attempts upsert one row, so the second waits for the lock of the first.
+      await (record.stored ??= this.#insert(record.held));
+      await beforeSettle();
+      if ((await this.#counter.settle(id, { seq })) === 'inTime') cluster.reading.acknowledge(record.held);
+    };
+    const [secondReserved, secondRequest] = [new AbortController(), new AbortController()];
+    const delayMs = random.below(random.pick([INSERT_MS, 4 * this.#timeoutMs]));
+    if (random.chance(0.4)) clock.after(delayMs + random.below(3), () => secondRequest.abort());
+    const isFirstSlow = random.chance(0.5);
+    watchOver(
+      this.#app,
+      attempt({}, () => isFirstSlow && sleep(clock, delayMs + this.#timeoutMs, secondReserved.signal)),
+    );
+    await sleep(clock, delayMs);
+    await attempt({ signal: secondRequest.signal }, () => undefined);
   }
 
   /** Acts like a caller of the HTTP gateway, whose request a proxy sometimes repeats, perhaps to another owner. */
@@ -113,7 +188,7 @@ class Write {
   }
 
   /** Usually quick. In trouble it is slow, ends near or after its deadline, fails, or the process dies. */
-  async #insert(held: HeldNumber): Promise<void> {
+  async #insert(...held: readonly HeldNumber[]): Promise<void> {
     const { cluster, process } = this.#app;
     const { random, clock, world } = process;
     const trouble = random.chance(this.#sync.troubleShare) ? random.pick(['slow', 'slow', 'close', 'close', 'late', 'unknown', 'death']) : 'none';
@@ -124,18 +199,26 @@ class Write {
     }
     const share = { slow: random.below(900), close: 950 + random.below(250), late: 1_200 + random.below(1_300) }[trouble] ?? 0;
     await sleep(clock, 1 + random.below(INSERT_MS) + (this.#timeoutMs * share) / 1_000);
-    cluster.reading.commit(held);
+    for (const record of held) cluster.reading.commit(record);
   }
 
-  #hold(seq: bigint, lastsMs = this.#timeoutMs): HeldNumber {
+  /** From the end of the rollback, readers may pass its numbers. */
+  async #rollBack(held: readonly HeldNumber[]): Promise<never> {
+    const { random, clock, world } = this.#app.process;
+    await sleep(clock, 1 + random.below(INSERT_MS));
+    for (const record of held) record.dueMs = Math.min(record.dueMs, world.nowMs);
+    throw new RolledBack(new Refused());
+  }
+
+  #hold(seq: bigint, lastsMs = this.#timeoutMs, counter = this.#id): HeldNumber {
     const { cluster, process } = this.#app;
-    return cluster.reading.hold({ counter: this.#id, seq, writer: process.name, dueMs: this.#askedMs + lastsMs / process.machine.rate });
+    return cluster.reading.hold({ counter, seq, writer: process.name, dueMs: this.#askedMs + lastsMs / process.machine.rate });
   }
 
   /** A reserved number is unique and in order like any other. */
-  #record(seq: bigint): void {
+  #record(seq: bigint, counter = this.#id): void {
     const { recorder } = this.#app.cluster;
     const call = { client: this.#app.process.name, call: 'next', count: 1, invokedNs: this.#askedNs } as const;
-    recorder.record(this.#id, { ...call, outcome: { type: 'numbers', first: seq, last: seq } }, recorder.stamp());
+    recorder.record(counter, { ...call, outcome: { type: 'numbers', first: seq, last: seq } }, recorder.stamp());
   }
 }
