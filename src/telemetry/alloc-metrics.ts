@@ -48,6 +48,7 @@ interface ReadersReading {
   readonly reservedCount: number;
   readonly expiredCount: number;
   readonly droppedCount: number;
+  readonly cancelledCount: number;
   readonly settledCounts: { readonly inTime: number; readonly late: number; readonly unknown: number };
 }
 
@@ -249,6 +250,7 @@ function addReaderMetrics(metrics: Metrics, read: () => ReadersReading | undefin
   metrics.counterOf('seqsvr_alloc_reservations_total', 'Numbers that were reserved.', valueOf('reservedCount'));
   metrics.counterOf('seqsvr_alloc_reservations_expired_total', 'Reservations that expired before they were settled.', valueOf('expiredCount'));
   metrics.counterOf('seqsvr_alloc_reservations_dropped_total', 'Reservations forgotten because too many were open.', valueOf('droppedCount'));
+  metrics.counterOf('seqsvr_alloc_reservations_cancelled_total', 'Cancels by writers that stored nothing.', valueOf('cancelledCount'));
   metrics.countersOf('seqsvr_alloc_settles_total', 'Settled reservations, by outcome. A late writer stores its record again.', 'outcome', () => {
     const { inTime = 0, late = 0, unknown = 0 } = read()?.settledCounts ?? {};
     return { in_time: inTime, late, unknown };

@@ -95,14 +95,14 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['client/writer.test.ts', 'keeps the number while store runs'],
     isForSim: true,
   }),
-  mutant('client-rolled-back-by-name', {
+  mutant('client-write-rolled-back-by-name', {
     rule: 'only a RolledBack of this package cancels',
     file: 'client/errors.ts',
     from: 'ROLLED_BACK in error',
     to: "error.name === 'RolledBack'",
     test: ['client/writer.test.ts', "an application's own error of the same name"],
   }),
-  mutant('client-rollback-keeps-the-number', {
+  mutant('client-write-rollback-keeps-the-number', {
     rule: 'a rollback frees the numbers',
     file: 'client/writer.ts',
     from: 'await this.#cancel(round);',
@@ -116,21 +116,21 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     to: 'throw',
     test: ['client/writer.test.ts', 'cancels an unanswered reserve'],
   }),
-  mutant('client-settle-obeys-the-signal', {
+  mutant('client-write-settle-obeys-the-signal', {
     rule: "a settle ignores the caller's signal",
     file: 'client/writer.ts',
     from: 'options?.signal === undefined ?',
     to: 'true ?',
     test: ['client/writer.test.ts', 'keeps the number while store runs'],
   }),
-  mutant('client-settle-omits-its-number', {
+  mutant('client-write-settle-omits-its-number', {
     rule: 'a settle carries its number',
     file: 'client/transport/operations.ts',
     from: 'seq: storedSeq, cancel }, read',
     to: 'cancel }, read',
     test: ['client/writer.test.ts', 'reserves, stores once and settles'],
   }),
-  mutant('owner-drops-the-number-of-a-settle', {
+  mutant('client-write-number-dropped-at-owner', {
     rule: 'the owner frees nothing on a mismatch',
     file: 'alloc/executor.ts',
     from: 'seq: operation.seq,',
@@ -138,14 +138,14 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['contract/operations.test.ts', 'serves settle for a uid'],
     isForSim: true,
   }),
-  mutant('owner-drops-the-cancel-flag', {
+  mutant('client-write-cancel-dropped-at-owner', {
     rule: 'a cancel records the verdict late',
     file: 'alloc/executor.ts',
     from: 'cancel: operation.cancel',
     to: 'cancel: false',
     test: ['contract/operations.test.ts', 'serves settle for a uid'],
   }),
-  mutant('client-cancels-a-supplied-id', {
+  mutant('client-write-cancels-a-supplied-id', {
     rule: 'the client never cancels an id that its caller supplied',
     file: 'client/writer.ts',
     from: 'given === undefined && !isDefinite(error)',
@@ -153,7 +153,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['client/writer.test.ts', 'never cancels an id that the caller supplied'],
     isForSim: true,
   }),
-  mutant('client-rollback-hides-a-commit', {
+  mutant('client-write-rollback-hides-a-commit', {
     rule: 'a rollback in a later round says that an earlier one committed',
     file: 'client/writer.ts',
     from: 'isCommitted ? lateRecordError(late, error.cause) : error.cause',
@@ -161,7 +161,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     test: ['client/writer.test.ts', 'says that a late record is committed if the next round is rolled back'],
     isForSim: true,
   }),
-  mutant('client-failed-round-hides-a-commit', {
+  mutant('client-write-failed-round-hides-a-commit', {
     rule: 'a failed reserve in a later round says that an earlier one committed',
     file: 'client/writer.ts',
     from: 'isCommitted ? beginning.catch(',
@@ -220,14 +220,14 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     to: 'false',
     test: ['client/writer.test.ts', 'refuses a write as a whole'],
   }),
-  mutant('client-close-cuts-writes', {
+  mutant('client-write-cut-by-close', {
     rule: 'close() settles a store that ends within the grace',
     file: 'client/writer.ts',
     from: 'if (this.#busyCount === 0) return onIdle();',
     to: 'return onIdle();',
     test: ['client/writer.test.ts', 'settles a store that ends within the grace'],
   }),
-  mutant('client-close-loses-a-settle', {
+  mutant('client-write-settle-lost-in-close', {
     rule: 'a settle that close() interrupts is sent again',
     file: 'client/writer.ts',
     from: 'closing.aborted && !wasClosing',

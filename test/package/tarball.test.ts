@@ -39,7 +39,7 @@ console.log(JSON.stringify({
 `;
 
 const TYPED = `
-import { SeqClient, type SeqError } from 'seqsvr/client';
+import { RolledBack, SeqClient, type SeqError, type StoreRecords } from 'seqsvr/client';
 import { MemorySeqServer, type MemorySeqFault } from 'seqsvr/testing';
 
 export async function take(fault: MemorySeqFault): Promise<{ last: bigint; errors: SeqError[] }> {
@@ -48,6 +48,10 @@ export async function take(fault: MemorySeqFault): Promise<{ last: bigint; error
   const client = await SeqClient.connect({ endpoints: [server.address] });
   const seq: bigint = await client.next(42n);
   const answers: (bigint | SeqError)[] = await client.nextMany([1n, 2n]);
+  const store: StoreRecords = (seqs, signal) => {
+    if (signal.aborted || seqs[0] === seq) throw new RolledBack(signal.reason);
+  };
+  answers.push(...(await client.writeMany([client.key('a'), client.uid(1)], store)));
   // @ts-expect-error: a number is a bigint; if everything were 'any', this line would be accepted.
   void seq.toUpperCase();
   return { last: seq, errors: answers.filter((answer) => typeof answer !== 'bigint') };

@@ -27,6 +27,7 @@ const READING: AllocReading = {
     reservedCount: 17,
     expiredCount: 18,
     droppedCount: 19,
+    cancelledCount: 41,
     settledCounts: { inTime: 20, late: 21, unknown: 22 },
   },
 };
@@ -65,6 +66,7 @@ describe('AllocMetrics', () => {
       ['seqsvr_alloc_reservations_total', 17],
       ['seqsvr_alloc_reservations_expired_total', 18],
       ['seqsvr_alloc_reservations_dropped_total', 19],
+      ['seqsvr_alloc_reservations_cancelled_total', 41],
       ['seqsvr_alloc_lease_remaining_seconds', 2.5],
       ['seqsvr_alloc_serving', 1],
       ['seqsvr_alloc_users_resident', 2_048],
