@@ -1,13 +1,16 @@
 import { expect } from 'chai';
+import { Canceller } from '../../../src/base/cancellation.js';
 import { sleep } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
+import type { Calls } from '../../../src/client/calls.js';
 import { type CallOptions, RolledBack, type SeqClient, type StoreRecords } from '../../../src/client/client.js';
-import { CLOSE_GRACE_MS } from '../../../src/client/writer.js';
+import { CLOSE_GRACE_MS, Writer } from '../../../src/client/writer.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
 import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
 import { OpsFrame } from '../../../src/rpc/gen/seqsvr/v1/seq.js';
 import { errorToDetail } from '../../../src/rpc/status.js';
 import { expectIdle } from '../idle.js';
+import { SeededRandom } from '../seeded-random.js';
 import { type Result, ScriptedCluster, type SeenOp } from './scripted-cluster.js';
 import { tableOf } from './tables.js';
 
@@ -96,40 +99,34 @@ describe('client/writer', () => {
 
     it('frees the healthy counters at half time, and starts over once the slow owner answers', async () => {
       let isDown = true;
-      override = (op) => (isDown && op.includes('101') ? 'lost' : undefined);
-      cluster.script = [reserved(7n, 1_800)];
-      const call = writeMany([1, FAR]);
-      await cluster.after(call, 899);
+      let lastSeq = 0n;
+      override = (op) => (isDown && op.includes('101') ? 'lost' : op.startsWith('reserve') ? reserved(++lastSeq, 8_000) : undefined);
+      const call = writeMany([1, FAR], undefined, { timeoutMs: 20_000 });
+      await cluster.after(call, 3_999);
       expect(sentOf('cancel')).to.deep.equal([]);
       isDown = false;
       await cluster.after(call, 1);
-      expect(sentOf('cancel')).to.deep.equal(['cancel 1 #7', 'cancel 101']);
-      override = (op) => (op === 'reserve 1' ? reserved(8n) : undefined);
-      expect(await cluster.after(call, 3_000)).to.deep.equal([8n, 2n]);
-      expect([stored, sentOf('cancel').at(-1)]).to.deep.equal([[[8n, 2n]], 'cancel 101 #1']);
+      expect(sentOf('cancel')).to.deep.equal(['cancel 1 #1', 'cancel 101']);
+      expect(await cluster.after(call, 3_500)).to.deep.equal([3n, 4n]);
+      expect([stored, sentOf('cancel').at(-1)]).to.deep.equal([[[3n, 4n]], 'cancel 101 #2']);
     });
 
-    it('keeps the frames of 1,000 counters within what a server of release 0.2.0 accepts', async () => {
-      const uids = Array.from({ length: 1_000 }, (_, at) => at % 100);
+    it('keeps a frame of settles, with room for floors, within what a server of release 0.2.0 accepts', async () => {
+      const uids = Array.from({ length: 1_300 }, (_, at) => at % 100);
       const id = 'x'.repeat(29);
       const calls = uids.map((uid) => client.uid(uid).settle(id, { seq: 1n, cancel: true }));
-      // Floors make a frame as large as it gets.
-      calls.push(...uids.map((uid) => client.uid(uid).settle(id, { seq: 1n, cancel: true })));
-      cluster.script = uids.slice(0, 100).map(() => ({ seq: 1n }));
       await cluster.after(Promise.all(calls));
       const sizes = [...new Set(cluster.ops.map(({ frame }) => frame))].map((frame) => OpsFrame.encode(frame).finish().length);
       expect(Math.max(...sizes)).to.be.within(40_000, 65_536 - 12 * 1_024);
     });
 
     it('refuses a write as a whole if the limit of calls could refuse its settles', async () => {
-      const counters = Array.from({ length: 1_000 }, (_, at) => client.key(String(at)));
-      override = () => 'lost';
-      const calls = Array.from({ length: 21 }, () => client.writeMany(counters, () => undefined).catch((error: unknown) => error));
-      expect(await cluster.after(calls[20]!))
-        .to.include({ code: 'RESOURCE_EXHAUSTED' })
-        .and.have.property('message')
-        .that.includes('counters at once');
-      void client.close();
+      const calls = { one: () => new Promise(() => undefined) } as unknown as Calls;
+      const { clock } = cluster;
+      const writer = new Writer({ calls, closingCalls: calls, clock, random: new SeededRandom(1), closing: new Canceller(), termsOf: () => ({}) });
+      const keys = Array.from({ length: 1_000 }, (_, at) => String(at));
+      const writes = Array.from({ length: 21 }, () => writer.writeMany(keys, () => undefined, {}).catch((error: SeqError) => error.code));
+      expect([await cluster.after(writes[19]!), await cluster.after(writes[20]!)]).to.deep.equal(['pending', 'RESOURCE_EXHAUSTED']);
     });
 
     it('offers its first step alone, with the least time that is left', async () => {
