@@ -1,6 +1,15 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { messageOf, SeqError } from '../../src/base/errors.js';
-import { type Fault, type Operation, operationToLine, type Outcome, parseHistory, type RecordedHistory } from '../../src/verify/history.js';
+import {
+  type AnyOperation,
+  type Fault,
+  type KeyOperation,
+  type Operation,
+  operationToLine,
+  type Outcome,
+  parseHistory,
+  type RecordedHistory,
+} from '../../src/verify/history.js';
 
 /** An operation under way. Exactly one of its methods is to be called, once. */
 export interface Pending {
@@ -11,17 +20,22 @@ export interface Pending {
   failed(error: unknown): void;
 }
 
+type Call = Pick<Operation, 'client' | 'call' | 'count' | 'to'> & ({ readonly uid: bigint } | { readonly key: string });
+
 /** Records what clients do. All of them must live in this process, for two clocks cannot be compared. */
 export class History {
   readonly #operations: Operation[] = [];
+  readonly #keyOperations: KeyOperation[] = [];
   readonly #originNs = process.hrtime.bigint();
   #begun = 0;
 
-  begin(call: Pick<Operation, 'client' | 'call' | 'uid' | 'count' | 'to'>): Pending {
+  begin(call: Call): Pending {
     const id = this.#begun++;
     const invokedNs = this.nowNs();
     const end = (outcome: Outcome): void => {
-      this.#operations.push({ id, ...call, invokedNs, returnedNs: this.nowNs(), outcome });
+      const ending = { invokedNs, returnedNs: this.nowNs(), outcome };
+      if ('key' in call) this.#keyOperations.push({ id, ...call, ...ending });
+      else this.#operations.push({ id, ...call, ...ending });
     };
     return {
       numbers: (first, last) => end({ type: 'numbers', first, last }),
@@ -34,19 +48,24 @@ export class History {
     return Number(process.hrtime.bigint() - this.#originNs);
   }
 
-  /** In the order in which they ended. */
+  /** The calls for uids, in the order in which they ended. */
   get operations(): readonly Operation[] {
     return this.#operations;
   }
 
+  /** The calls for uids, then those for keys. */
+  get all(): readonly AnyOperation[] {
+    return [...this.#operations, ...this.#keyOperations];
+  }
+
   /** Calls that began and have not ended: 0 once every worker is done. */
   get openCount(): number {
-    return this.#begun - this.#operations.length;
+    return this.#begun - this.#operations.length - this.#keyOperations.length;
   }
 
   /** As docs/history-format.md has it. `faults`: what was done to the cluster meanwhile, on `nowNs`. */
   save(path: string, faults: readonly Fault[] = []): void {
-    writeFileSync(path, [...faults, ...this.#operations].map((entry) => `${operationToLine(entry)}\n`).join(''));
+    writeFileSync(path, [...faults, ...this.all].map((entry) => `${operationToLine(entry)}\n`).join(''));
   }
 }
 

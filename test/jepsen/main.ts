@@ -102,11 +102,13 @@ function parse(args: readonly string[]) {
 
 /** One line a run. */
 function lineOf(report: RunReport): string {
-  const { verdict, seed, nemeses, stores, allocs, operations, answered, unknown, setMapCalls, strikes, endings } = report;
+  const { verdict, seed, nemeses, stores, allocs, operations, answered, unknown, redisAnswered, gatewayAnswered, setMapCalls, strikes, endings } =
+    report;
   const proven = strikes.filter(({ proof }) => proof !== undefined).length;
   return (
     `${verdict === 'valid' ? 'ok' : verdict.toUpperCase()} seed ${seed} ${nemeses.length > 3 ? 'mixed' : nemeses.join(',')} ${stores}S+${allocs}A: ` +
-    `${operations} operations (${answered} answered, ${unknown} unknown), ${setMapCalls} compare-and-set calls, ` +
+    `${operations} operations (${answered} answered, ${redisAnswered} of them in Redis' protocol and ${gatewayAnswered} by the gateway; ` +
+    `${unknown} unknown), ${setMapCalls} compare-and-set calls, ` +
     `${proven} of ${strikes.length} faults proven, ${endings.length} ended by themselves${report.out === undefined ? '' : `, ${report.out}`}`
   );
 }

@@ -7,15 +7,18 @@ import { timelineHtml } from '../../src/verify/timeline.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 import { History } from './history.js';
 import { BrokenGuarantee, type Nemesis, type Strike } from './nemesis/nemesis.js';
+import { RedisLoad } from './redis-load.js';
 import { SetMapLoad } from './set-map-load.js';
 import { pause, until } from './until.js';
-import { Workload } from './workload.js';
+import { gatewayWorkerOf, Workload } from './workload.js';
 import { type Ending, SECTIONS, UIDS_PER_SECTION, World } from './world.js';
 
 /** Load must flow before the first fault: so many answered operations. */
 const FLOW_COUNT_MIN = 200;
 const FLOW_LIMIT_MS = 60_000;
 const WORKERS = 6;
+const KEYS = 6;
+const VIOLATIONS_SHOWN = 5;
 const STRICT_PERCENT = 15;
 const ADVANCE_PERCENT = 3;
 const SET_MAP_WORKERS = 3;
@@ -49,6 +52,9 @@ export interface RunReport {
   readonly operations: number;
   readonly answered: number;
   readonly unknown: number;
+  /** Of the answered operations: those in Redis' protocol, and those through the gateway in any protocol. */
+  readonly redisAnswered: number;
+  readonly gatewayAnswered: number;
   /** Compare-and-set calls on the stores, and how many of them were done. */
   readonly setMapCalls: number;
   readonly setMapDone: number;
@@ -81,6 +87,7 @@ class Run {
   readonly #invalid: string[] = [];
   readonly #violations: string[] = [];
   #workload: Workload | undefined;
+  #redisLoad: RedisLoad | undefined;
   #setMap: SetMapLoad | undefined;
   #isKept = false;
 
@@ -101,6 +108,7 @@ class Run {
     }
     await this.#setMap?.stop();
     await this.#workload?.stop();
+    await this.#redisLoad?.stop();
     this.#checkHistories();
   }
 
@@ -111,7 +119,8 @@ class Run {
     const verdict = violations.length > 0 ? 'violation' : this.#invalid.length > 0 ? 'invalid' : 'valid';
     this.#isKept = verdict !== 'valid';
     const out = this.#options.out ?? (this.#isKept ? this.#world.cluster.path('report') : undefined);
-    const outcomes = this.#history.operations.map(({ outcome }) => outcome.type);
+    const outcomes = this.#history.all.map(({ outcome }) => outcome.type);
+    const answered = this.#history.all.filter(isAnswered);
     const report: RunReport = {
       verdict,
       seed,
@@ -120,8 +129,10 @@ class Run {
       allocs,
       wires: this.#world.wires.kind,
       operations: outcomes.length,
-      answered: outcomes.filter((type) => type === 'numbers' || type === 'value').length,
+      answered: answered.length,
       unknown: outcomes.filter((type) => type === 'unknown').length,
+      redisAnswered: answered.filter(({ client }) => client.startsWith('redis-')).length,
+      gatewayAnswered: answered.filter(({ client }) => client.includes('-at-gateway-')).length,
       setMapCalls: this.#setMap?.calls.length ?? 0,
       setMapDone: this.#setMap?.setCount ?? 0,
       strikes: this.#strikes,
@@ -147,9 +158,16 @@ class Run {
       uids,
       history,
       workers: WORKERS,
+      gateways: this.#world.gateways.map((name) => cluster.addressOf(name)),
       seed,
       strictPercent: STRICT_PERCENT,
       advancePercent: ADVANCE_PERCENT,
+    });
+    this.#redisLoad = new RedisLoad({
+      addresses: this.#redisAddresses(),
+      counters: [...uids.filter((_, at) => at % 4 === 0).map((uid) => ({ uid })), ...Array.from({ length: KEYS }, (_, at) => ({ key: `key/${at}` }))],
+      history,
+      seed,
     });
     this.#setMap = new SetMapLoad({
       clusterId: cluster.clusterId,
@@ -164,7 +182,24 @@ class Run {
       FLOW_LIMIT_MS,
       () => this.#answered().length >= FLOW_COUNT_MIN || undefined,
     );
+    await this.#untilAllPathsServe('before the first fault');
     this.#workload.expectFaults();
+  }
+
+  /** One caller uses the Redis port of an AllocSvr, which owns some of the counters, and one that of each gateway. */
+  #redisAddresses(): ReadonlyMap<string, string> {
+    const { allocs, gateways, cluster } = this.#world;
+    return new Map([...allocs.slice(0, 1), ...gateways].map((name) => [`redis-at-${name}`, cluster.addressOf(name, 'redisListen')]));
+  }
+
+  /** Waits until every caller of a Redis port or a gateway has an answer to a new call. */
+  async #untilAllPathsServe(when: string): Promise<void> {
+    const fromNs = this.#history.nowNs();
+    for (const name of [...this.#redisAddresses().keys(), ...this.#world.gateways.map((_, at) => gatewayWorkerOf(at))]) {
+      await until(`${name} is answered ${when}`, FLOW_LIMIT_MS, () =>
+        this.#history.operations.findLast((operation) => operation.client === name && operation.invokedNs > fromNs && isAnswered(operation)),
+      );
+    }
   }
 
   /** Strike by strike, with the cluster whole before each: so no two faults together are more than it must bear. */
@@ -200,8 +235,10 @@ class Run {
       const [{ uid, seq }] = failed as [(typeof failed)[number]];
       this.#invalid.push(`after healing, the last call on ${failed.length} uids failed; on ${uid}: ${SeqError.is(seq) ? seq.message : String(seq)}`);
     }
+    await this.#untilAllPathsServe('after healing');
     await this.#setMap?.stop();
     await this.#workload?.stop();
+    await this.#redisLoad?.stop();
   }
 
   /** What the stores have committed covers what was handed out (invariant 2), and all of them have the same (invariant 6). */
@@ -228,8 +265,9 @@ class Run {
   }
 
   #checkHistories(): void {
-    const { violations } = checkHistory(this.#history.operations);
+    const { violations } = checkHistory(this.#history.all);
     if (violations.length > 0) this.#violations.push(`${violations.length} violations:\n${showViolations(violations)}`);
+    this.#violations.push(...(this.#redisLoad?.violations.slice(0, VIOLATIONS_SHOWN) ?? []));
     if (this.#history.openCount > 0) this.#invalid.push(`${this.#history.openCount} operations never ended`);
     const verdict = this.#setMap?.verdict();
     if (verdict?.type === 'illegal')
@@ -240,7 +278,7 @@ class Run {
   #save(out: string, report: RunReport): void {
     mkdirSync(out, { recursive: true });
     const faults = this.#strikes.map(({ nemesis, what, fromMs, toMs }) => ({ fault: `${nemesis}: ${what}`, fromNs: fromMs * 1e6, toNs: toMs * 1e6 }));
-    const { operations } = this.#history;
+    const operations = this.#history.all;
     this.#history.save(join(out, 'history.jsonl'), faults);
     const { violations } = checkHistory(operations);
     if (violations.length > 0)
@@ -250,12 +288,16 @@ class Run {
   }
 
   #answered(): readonly Operation[] {
-    return this.#history.operations.filter(({ outcome }) => outcome.type === 'numbers' || outcome.type === 'value');
+    return this.#history.operations.filter(isAnswered);
   }
 
   #nowMs(): number {
     return Math.round(this.#history.nowNs() / 1e6);
   }
+}
+
+function isAnswered({ outcome }: Pick<Operation, 'outcome'>): boolean {
+  return outcome.type === 'numbers' || outcome.type === 'value';
 }
 
 function highest(outcome: Operation['outcome']): bigint {

@@ -22,6 +22,8 @@ export interface WorkloadOptions {
   readonly strictPercent?: number;
   /** Percent of the calls that lift a counter. Default 0. */
   readonly advancePercent?: number;
+  /** Gateways, each with one more worker that knows only its address. Default: none. */
+  readonly gateways?: readonly string[];
   /** Makes the client of a worker. Default: one of this build. */
   readonly connect?: (endpoints: readonly string[]) => Promise<SeqClient>;
 }
@@ -46,14 +48,16 @@ export class Workload {
     this.#options = options;
     this.#clients = clients;
     this.#running = clients.map((client, at) => {
-      const worker = { client, name: `worker-${at + 1}`, uids: shareOf(options.uids, at), random: new SeededRandom(options.seed + at) };
-      return this.#work(worker);
+      const isDirect = at < options.workers;
+      const [name, uids] = isDirect ? [`worker-${at + 1}`, shareOf(options.uids, at)] : [gatewayWorkerOf(at - options.workers), options.uids];
+      return this.#work({ client, name, uids, random: new SeededRandom(options.seed + at) });
     });
   }
 
   static async start(options: WorkloadOptions): Promise<Workload> {
-    const { endpoints, connect = () => SeqClient.connect({ endpoints }) } = options;
-    const clients = await Promise.all(Array.from({ length: options.workers }, () => connect(endpoints)));
+    const { gateways = [], connect = (endpoints) => SeqClient.connect({ endpoints }) } = options;
+    const seeds = [...Array.from({ length: options.workers }, () => options.endpoints), ...gateways.map((address) => [address])];
+    const clients = await Promise.all(seeds.map((endpoints) => connect(endpoints)));
     return new Workload(options, clients);
   }
 
@@ -168,6 +172,11 @@ export class Workload {
       return expected(error);
     }
   }
+}
+
+/** The name, in a history, of the worker that calls through the gateway at this index. */
+export function gatewayWorkerOf(index: number): string {
+  return `grpc-at-gateway-${index + 1}`;
 }
 
 /** How a stretch of time went for `next`: of the calls that were under way in it. */

@@ -14,6 +14,8 @@ const TIMES = { lease: `${LEASE_MS}ms`, election: '400ms', heartbeat: '80ms', ke
 const RENEW_EVERY = '400ms';
 export const SECTIONS = 12;
 export const UIDS_PER_SECTION = 100;
+/** Four sections of keys. */
+const KEY_SLOTS = 64;
 const WHOLE_LIMIT_MS = 60_000;
 const LOOK_EVERY_MS = 200;
 const LINES_LOOKED_AT = 20;
@@ -71,6 +73,8 @@ export class World {
       const cluster = await TestCluster.start({
         stores,
         allocs,
+        gateways: 1,
+        extraPorts: ['redisListen'],
         placeOf: (name, dataDir) => {
           const parts = [needs.has('faketime') ? clockEnv(folder, name) : {}];
           if (library !== undefined && name.startsWith('store')) {
@@ -83,7 +87,7 @@ export class World {
         front: (name, route) => wires.front(name, route),
         storeConfig: {
           geometry: { firstUid: 0, lastUid: SECTIONS * UIDS_PER_SECTION - 1, uidsPerSection: UIDS_PER_SECTION },
-          keySlots: 0,
+          keySlots: KEY_SLOTS,
           raiseBy: 2_000,
           ...TIMES,
         },
@@ -107,8 +111,12 @@ export class World {
     return this.cluster.allocNames;
   }
 
+  get gateways(): readonly string[] {
+    return this.cluster.gatewayNames;
+  }
+
   get nodes(): readonly string[] {
-    return [...this.stores, ...this.allocs];
+    return [...this.stores, ...this.allocs, ...this.gateways];
   }
 
   /** Throws when this world has no faulty disks. */

@@ -53,7 +53,7 @@ export const rollingRestart: Nemesis = {
   name: 'rolling-restart',
   needs: [],
   async strike(world, random) {
-    const names = random.chance(0.5) ? world.allocs : world.stores;
+    const names = random.chance(0.5) ? [...world.allocs, ...world.gateways] : world.stores;
     const ends: (number | string | null)[] = [];
     for (const name of names) {
       await world.holding([name], async () => {
@@ -68,7 +68,7 @@ export const rollingRestart: Nemesis = {
 
 async function victimsOf(world: World, random: SeededRandom): Promise<readonly string[]> {
   const draw = random.below(10);
-  if (draw < 4) return [random.pick(world.allocs)];
+  if (draw < 4) return [random.pick(world.allocs), ...world.gateways.filter(() => random.chance(0.3))];
   if (draw < 7) return [await world.anyStore(random)];
   if (draw < 9) return [await world.anyStore(random), random.pick(world.allocs)];
   return world.nodes;
