@@ -1,0 +1,271 @@
+import { expect } from 'chai';
+import { messageOf } from '../../src/base/errors.js';
+import { SeqClient } from '../../src/client/client.js';
+import { checkHistory, showViolations } from '../../src/verify/check-history.js';
+import { findProgram } from '../bench/rivals/find-program.js';
+import type { TestCluster } from '../jepsen/cluster.js';
+import { History } from '../jepsen/history.js';
+import { freePorts, portOf } from '../jepsen/ports.js';
+import { until } from '../jepsen/until.js';
+import { keysOf, startBalancer, startPlainCluster, TlsCluster } from './clusters.js';
+import { Driver, LibraryError } from './driver.js';
+import { Example } from './example.js';
+import { Caller, checkOrder, senderOf, type Worker, workThrough } from './faults.js';
+import { callWithGeneratedStub, whyNoGrpcTools } from './grpc-stub.js';
+import { holdFirstReservation } from './hold-reservation.js';
+import { type Language, LANGUAGES, trustIn } from './languages.js';
+import type { Command, Env, Program } from './program.js';
+
+const SETUP_LIMIT_MS = 900_000;
+const CASE_LIMIT_MS = 180_000;
+/** A command is held for 4.5 s. Only a machine too slow to finish a takeover by then may show an error. */
+const HELD_MS = 4_000;
+const ANSWER_LIMIT_MS = 30_000;
+/** A counter that was advanced to this can be told from a new one. */
+const SEED = 5_000n;
+
+const LIBRARIES = LANGUAGES.flatMap((language) => Object.entries(language.drivers).map(([name, command]) => ({ name, language, command })));
+const EXAMPLES = LANGUAGES.flatMap((language) =>
+  language.example === undefined ? [] : [{ name: `the ${language.name} example`, language, command: language.example }],
+);
+
+describe('real clients', function () {
+  this.timeout(CASE_LIMIT_MS).slow(10_000);
+  const absent = new Set<Language>();
+  const buildErrors = new Map<Language, unknown>();
+  const lintErrors = new Map<Language, unknown>();
+  const drivers = new Map<string, Driver>();
+  const programs: Program[] = [];
+  const stops: (() => Promise<void>)[] = [];
+  let cluster: TestCluster;
+  let secure: TlsCluster;
+  let client: SeqClient;
+  let env: Env;
+  let keyCount = 0;
+
+  const newKey = (): string => `key/${(keyCount += 1)}`;
+  const urlOf = (node: string): string => `redis://${cluster.addressOf(node, 'redisListen')}`;
+  const isBuilt = ({ language }: { readonly language: Language }): boolean => !absent.has(language) && !buildErrors.has(language);
+  const startExample = (command: Command, url: string, inbox = newKey()): Example => {
+    const example = new Example(command, { url, inbox, env: url.startsWith('rediss:') ? env : {} });
+    programs.push(example);
+    return example;
+  };
+
+  /** A case that needs the programs of a language. Their build errors are reported once, by the case on the build. */
+  function itIn(language: Language, title: string, body: () => Promise<void> | void): void {
+    it(title, async function () {
+      if (!isBuilt({ language })) this.skip();
+      await body();
+    });
+  }
+
+  async function prepare(language: Language): Promise<void> {
+    try {
+      await language.fetch();
+    } catch (error) {
+      absent.add(language);
+      console.log(`    ${language.name} is skipped, because its libraries could not be fetched: ${messageOf(error).trim().slice(0, 500)}`);
+      return;
+    }
+    await language.build?.().catch((error: unknown) => buildErrors.set(language, error));
+    await language.lint?.().catch((error: unknown) => lintErrors.set(language, error));
+  }
+
+  before(async function () {
+    this.timeout(SETUP_LIMIT_MS);
+    // The compilers finish first, so that they cannot starve the leases of a running cluster.
+    [secure] = await Promise.all([TlsCluster.prepare(), ...LANGUAGES.map(prepare)]);
+    stops.push(() => secure.cluster.dispose());
+    env = await trustIn(secure.caFile, { hasJava: EXAMPLES.some((one) => one.language.name === 'Java' && isBuilt(one)) });
+    [cluster] = await Promise.all([startPlainCluster(), secure.start()]);
+    stops.push(() => cluster.dispose());
+    client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: ANSWER_LIMIT_MS });
+    stops.push(() => client.close());
+    for (const { name, command } of LIBRARIES.filter(isBuilt)) drivers.set(name, new Driver(command, env));
+    programs.push(...drivers.values());
+  });
+
+  after(async () => {
+    await Promise.all(programs.map((program) => program.kill()));
+    for (const stop of stops.toReversed()) await stop();
+  });
+
+  for (const language of LANGUAGES.filter(({ lint }) => lint !== undefined)) {
+    it(`the ${language.name} sources build, are formatted and pass the linter`, function () {
+      if (absent.has(language)) this.skip();
+      const error = buildErrors.get(language) ?? lintErrors.get(language);
+      if (error !== undefined) throw error;
+    });
+  }
+
+  for (const { name, language } of LIBRARIES) {
+    describe(name, () => {
+      const connected = async (url: string, protocol?: 'resp2'): Promise<Driver> => {
+        const driver = drivers.get(name)!;
+        await driver.connect(url, protocol);
+        return driver;
+      };
+
+      itIn(language, 'takes numbers and ranges from the counter that the Node client uses', async () =>
+        checkNumbers(await connected(urlOf('gateway-1'))),
+      );
+      itIn(language, 'gets the replies of a pipeline and of MULTI in order', async () => checkBatches(await connected(urlOf('alloc-1')), 2_000));
+      itIn(language, 'reserves, settles and reads the stable number', async () => checkWriting(await connected(urlOf('gateway-1'))));
+
+      itIn(language, 'is told why GET is refused, and keeps its connection', async () => {
+        const driver = await connected(urlOf('gateway-1'));
+        expect(await errorOf(driver.get(newKey()))).to.match(/GET is not supported.*SEQ\.CURRENT/);
+        await checkNumbers(driver);
+      });
+
+      itIn(language, 'connects over TLS with a token, and not with a wrong one', async () => {
+        expect(await errorOf(connected(secure.urlOf('gateway-1', 'wrong')))).to.match(/WRONGPASS|UNAUTHENTICATED/);
+        await checkBatches(await connected(secure.urlOf('gateway-1')), 100);
+      });
+
+      itIn(language, 'does the same in RESP2, also over TLS to an AllocSvr (long)', async () => {
+        await checkNumbers(await connected(urlOf('alloc-2'), 'resp2'));
+        const driver = await connected(secure.urlOf('alloc-1'), 'resp2');
+        await checkBatches(driver, 100);
+        await checkWriting(driver);
+      });
+
+      itIn(language, 'gets every reply of a pipeline of 60,000 (long)', async () => checkBatches(await connected(urlOf('gateway-1')), 60_000));
+    });
+  }
+
+  for (const { name, language, command } of EXAMPLES) {
+    describe(name, () => {
+      itIn(language, 'delivers its messages in order, past one that was rolled back', () => checkExample(startExample(command, urlOf('gateway-1'))));
+      itIn(language, 'does so over TLS with a token', () => checkExample(startExample(command, secure.urlOf('gateway-1'))));
+      const { documentedExample } = language;
+      if (documentedExample !== undefined)
+        itIn(language, 'does so when its own build file starts it (long)', () => checkExample(startExample(documentedExample(), urlOf('gateway-1'))));
+
+      itIn(language, 'stores a record again if readers have passed its number (long)', async () => {
+        const inbox = newKey();
+        const [port = 0] = await freePorts(1);
+        const passed = client.key(inbox).stable({ after: 0n, waitMs: CASE_LIMIT_MS });
+        stops.push(await holdFirstReservation({ port, targetPort: portOf(urlOf('gateway-1')), until: passed }));
+        const example = startExample(command, `redis://127.0.0.1:${port}`, inbox);
+        example.write('late');
+        const lateSeq = await passed;
+        // The example's own follower may or may not have seen the record under its first number.
+        let seq = await example.receive('late');
+        if (seq === lateSeq) seq = await example.receive('late');
+        expect(seq > lateSeq).to.equal(true);
+        await example.finish();
+      });
+    });
+  }
+
+  it("a stub from Debian's python3-grpc-tools, made as docs/grpc.md says, needs no routing at a gateway", async function () {
+    const why = await whyNoGrpcTools();
+    if (why !== undefined) {
+      console.log(`    skipped: ${why}`);
+      this.skip();
+    }
+    const keys = await Promise.all(cluster.allocNames.map(async (alloc) => (await keysOf(cluster, alloc))(newKey())));
+    await Promise.all(keys.map((key) => client.key(key).advance(SEED)));
+    const numbers = await callWithGeneratedStub({ folder: cluster.path('stub'), address: cluster.addressOf('gateway-1'), keys });
+    expect(numbers.map((seq) => seq > SEED)).to.deep.equal([true, true]);
+  });
+
+  describe('behind HAProxy', () => {
+    const history = new History();
+    const callers = new Map<string, Caller>();
+    const workers = new Map<string, Worker>();
+
+    before(async function () {
+      const haproxy = findProgram('haproxy');
+      if (haproxy === undefined) {
+        console.log('      skipped: haproxy is not installed');
+        this.skip();
+      }
+      const balancer = await startBalancer(haproxy, cluster);
+      stops.push(() => balancer.stop());
+      const [doomedKey, sparedKey] = await Promise.all([keysOf(cluster, 'alloc-1'), keysOf(cluster, 'alloc-2')]);
+      const keys = [doomedKey(newKey()), sparedKey(newKey()), doomedKey(newKey())];
+      for (const [name, driver] of drivers) {
+        await driver.connect(balancer.url);
+        const caller = new Caller({ name, driver, keys, history });
+        callers.set(name, caller);
+        workers.set(name, caller);
+      }
+      for (const { name, command } of EXAMPLES.filter(isBuilt)) workers.set(name, senderOf(startExample(command, balancer.url, doomedKey(newKey()))));
+    });
+
+    for (const { victim, role, isHidden } of [
+      { victim: 'alloc-1', role: 'an owner', isHidden: true },
+      { victim: 'gateway-1', role: 'one of two gateways', isHidden: false },
+    ]) {
+      describe(`through kill -9 of ${role}`, () => {
+        let failures: ReadonlyMap<Worker, unknown>;
+        before(async () => {
+          failures = await workThrough([...workers.values()], () => cluster.kill(victim));
+        });
+
+        for (const { name, language } of [...LIBRARIES, ...EXAMPLES]) {
+          itIn(language, `${name} ${isHidden ? 'waits without an error' : 'carries on'}`, () => {
+            const failure = failures.get(workers.get(name)!);
+            if (failure !== undefined) throw failure;
+            const errors = callers.get(name)?.errors.splice(0) ?? [];
+            if (isHidden) expect(errors.filter(({ afterMs }) => afterMs < HELD_MS)).to.deep.equal([]);
+            if (errors.length > 0) console.log(`        ${name} reported ${errors.length} errors; the first: ${errors[0]?.message}`);
+          });
+        }
+
+        it('no number repeats or goes back, across all libraries', () => {
+          const { violations, answeredCount } = checkHistory(history.all);
+          expect(violations, showViolations(violations)).to.have.length(0);
+          expect(answeredCount).to.be.at.least(callers.size);
+        });
+      });
+    }
+  });
+
+  async function checkNumbers(driver: Driver): Promise<void> {
+    const key = `ключ/${newKey()}`;
+    await client.key(key).advance(SEED);
+    const [one, range, after] = [await driver.incr(key), await driver.incr(key, 100), await client.key(key).next()];
+    expect(one > SEED && range >= one + 100n && after > range, `${one}, ${range}, ${after}`).to.equal(true);
+  }
+
+  async function checkBatches(driver: Driver, count: number): Promise<void> {
+    const names = Array.from({ length: 10 }, newKey);
+    const keys = Array.from({ length: count + 20 }, (_, at) => names[at % names.length]!);
+    checkOrder(keys, [...(await driver.incrAll('pipeline', keys.slice(0, count))), ...(await driver.incrAll('multi', keys.slice(count)))]);
+  }
+
+  async function checkWriting(driver: Driver): Promise<void> {
+    const keys = [newKey(), newKey()];
+    const beganMs = performance.now();
+    const [ticket = '', ...numbers] = await driver.call('SEQ.RESERVE', 'KEY', ...keys);
+    expect(numbers).to.have.length(keys.length);
+    // Only a very slow machine makes a key late.
+    expect(keys).to.include.members(await driver.call('SEQ.SETTLE', ticket, Math.ceil(performance.now() - beganMs)));
+    for (const [at, key] of keys.entries()) {
+      const seq = BigInt(numbers[at]!);
+      const [name, upTo = ''] = await until(`${key} is stable`, ANSWER_LIMIT_MS, async () => {
+        const row = await driver.call('SEQ.STABLE', 'BLOCK', 1_000, 'KEY', key, seq - 1n);
+        return row.length === 0 ? undefined : row;
+      });
+      expect([name, BigInt(upTo) >= seq]).to.deep.equal([key, true]);
+    }
+  }
+});
+
+async function checkExample(example: Example): Promise<void> {
+  for (const line of ['hello', '', 'a second message']) example.write(line);
+  await example.receive('hello');
+  await example.receive('a second message');
+  await example.finish();
+  expect(example.errorText).to.include('rolled back');
+}
+
+async function errorOf(request: Promise<unknown>): Promise<string> {
+  const outcome = await request.catch((error: unknown) => error);
+  expect(outcome).to.be.instanceOf(LibraryError);
+  return messageOf(outcome);
+}

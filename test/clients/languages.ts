@@ -1,0 +1,176 @@
+import { execFile } from 'node:child_process';
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { messageOf } from '../../src/base/errors.js';
+import { projectRoot } from '../project-root.js';
+import type { Command, Env } from './program.js';
+
+const STEP_LIMIT_MS = 600_000;
+const FETCH_LIMIT_MS = 180_000;
+const HERE = join(projectRoot, 'test', 'clients');
+const EXAMPLES = join(projectRoot, 'examples');
+/** Installed libraries and compiled programs, kept between runs. */
+const WORK = join(projectRoot, 'dist', 'client-libraries');
+/** These programs are short-lived, so a quick start counts for more than fast code. */
+const QUICK_JVM = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC'];
+const QUICK_GO = { GOFLAGS: `'-gcflags=all=-N -l -dwarf=false' -ldflags=-w -buildvcs=false`, CGO_ENABLED: '0', GOGC: '400' };
+const MAVEN_ENV = { MAVEN_OPTS: `${process.env['MAVEN_OPTS'] ?? ''} ${QUICK_JVM.join(' ')}` };
+const MAVEN_CLASS_PATH = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath';
+const JAVA_VERSION_MIN = 17;
+
+/** How the programs of one language are fetched, built and run. */
+export interface Language {
+  readonly name: string;
+  /** Throws if the toolchain or the registry is absent. */
+  readonly fetch: () => Promise<void>;
+  readonly build?: () => Promise<void>;
+  /** Runs the usual formatter and linter. Node has none here, because `npm run check` covers it. */
+  readonly lint?: () => Promise<void>;
+  /** The command of each library's driver. */
+  readonly drivers: Readonly<Record<string, Command>>;
+  readonly example?: Command;
+  /** Returns the command that the example's README gives, if the one above is a shortcut. */
+  readonly documentedExample?: () => Command;
+}
+
+export const LANGUAGES: readonly Language[] = [node(), python(), go(), java()];
+
+/** Runs a program to its end and returns its output. Throws with that output unless it exits with 0. */
+export function run([program, ...args]: Command, options: { cwd?: string; env?: Env; limitMs?: number } = {}): Promise<string> {
+  const { cwd = projectRoot, env = {}, limitMs = STEP_LIMIT_MS } = options;
+  return new Promise((resolve, reject) => {
+    execFile(program, args, { cwd, env: { ...process.env, ...env }, timeout: limitMs }, (error, stdout, stderr) => {
+      if (error === null) resolve(stdout);
+      else reject(new Error(error.code === 'ENOENT' ? `${program} is not installed` : `${program} failed: ${stdout + stderr || messageOf(error)}`));
+    });
+  });
+}
+
+/** Returns the environment in which every language trusts a CA. Java needs its own form of the file. */
+export async function trustIn(caFile: string, { hasJava }: { readonly hasJava: boolean }): Promise<Env> {
+  const env = { NODE_EXTRA_CA_CERTS: caFile, SSL_CERT_FILE: caFile };
+  if (!hasJava) return env;
+  const store = `${caFile}.p12`;
+  await run([
+    'keytool',
+    ...QUICK_JVM.map((flag) => `-J${flag}`),
+    '-importcert',
+    '-noprompt',
+    '-file',
+    caFile,
+    '-keystore',
+    store,
+    '-storepass',
+    'changeit',
+  ]);
+  return { ...env, JDK_JAVA_OPTIONS: `-Djavax.net.ssl.trustStore=${store} -Djavax.net.ssl.trustStorePassword=changeit` };
+}
+
+function node(): Language {
+  const folder = join(WORK, 'node');
+  const pins = join(HERE, 'node', 'package.json');
+  const driver = (library: string): Command => [process.execPath, join(projectRoot, 'dist/test/clients/node/driver.js'), library, folder];
+  return {
+    name: 'Node',
+    fetch: () =>
+      installOnce(folder, [pins], async () => {
+        cpSync(pins, join(folder, 'package.json'));
+        await run(['npm', 'install', '--prefix', folder, '--no-package-lock', '--no-audit', '--no-fund', '--ignore-scripts'], {
+          limitMs: FETCH_LIMIT_MS,
+        });
+      }),
+    drivers: { ioredis: driver('ioredis'), 'node-redis': driver('node-redis') },
+  };
+}
+
+function python(): Language {
+  const folder = join(WORK, 'python');
+  const sources = [join(HERE, 'python'), join(EXAMPLES, 'python')];
+  const pins = sources.map((source) => join(source, 'requirements.txt'));
+  const ruff = (...args: string[]) =>
+    run([join(folder, 'bin', 'ruff'), ...args, '--no-cache', '--config', join(HERE, 'python/ruff.toml'), ...sources]);
+  const script = (file: string): Command => ['env', `PYTHONPATH=${folder}`, 'python3', file];
+  return {
+    name: 'Python',
+    fetch: () =>
+      installOnce(folder, pins, async () => {
+        const flags = ['--quiet', '--disable-pip-version-check', '--no-compile', '--target', folder];
+        await run(['python3', '-m', 'pip', 'install', ...flags, ...pins.flatMap((file) => ['-r', file])], { limitMs: FETCH_LIMIT_MS });
+      }),
+    lint: async () => {
+      await ruff('format', '--diff');
+      await ruff('check');
+    },
+    drivers: { 'redis-py': script(join(HERE, 'python/driver.py')) },
+    example: script(join(EXAMPLES, 'python/inbox.py')),
+  };
+}
+
+function go(): Language {
+  const modules = { driver: join(HERE, 'go'), example: join(EXAMPLES, 'go') };
+  const binary = (name: string): string => join(WORK, 'go', name);
+  return {
+    name: 'Go',
+    fetch: async () => {
+      for (const cwd of Object.values(modules)) await run(['go', 'mod', 'download'], { cwd, limitMs: FETCH_LIMIT_MS });
+    },
+    build: async () => {
+      for (const [name, cwd] of Object.entries(modules)) await run(['go', 'build', '-o', binary(name), '.'], { cwd, env: QUICK_GO });
+    },
+    lint: async () => {
+      const difference = await run(['gofmt', '-d', ...Object.values(modules)]);
+      if (difference !== '') throw new Error(`gofmt would change:\n${difference}`);
+      for (const cwd of Object.values(modules)) await run(['go', 'vet', '.'], { cwd, env: QUICK_GO });
+    },
+    drivers: { 'go-redis': [binary('driver')] },
+    example: [binary('example')],
+  };
+}
+
+function java(): Language {
+  const folder = join(WORK, 'java');
+  const pom = join(HERE, 'java', 'pom.xml');
+  const sources = [join(HERE, 'java/Driver.java'), join(EXAMPLES, 'java/src/main/java/Inbox.java')];
+  const argumentFile = join(folder, 'class-path-arguments');
+  const classPath = `@${argumentFile}`;
+  const main = (...args: string[]): Command => ['java', ...QUICK_JVM, classPath, ...args];
+  return {
+    name: 'Java',
+    fetch: async () => {
+      const version = Number(/javac (\d+)/.exec(await run(['javac', '-version']))?.[1]);
+      if (!(version >= JAVA_VERSION_MIN)) throw new Error(`javac ${JAVA_VERSION_MIN} or newer is not installed`);
+      await installOnce(folder, [pom], async () => {
+        const jars = join(folder, 'jars');
+        await run(['mvn', '-B', '-q', '-f', pom, MAVEN_CLASS_PATH, `-Dmdep.outputFile=${jars}`], { env: MAVEN_ENV, limitMs: FETCH_LIMIT_MS });
+        writeFileSync(argumentFile, `-cp "${folder}:${readFileSync(jars, 'utf8').trim()}"\n`);
+      });
+    },
+    build: async () => {
+      await run(['javac', ...QUICK_JVM.map((flag) => `-J${flag}`), '-Xlint:all', '-Werror', classPath, '-d', folder, ...sources]);
+    },
+    lint: async () => {
+      const exports = ['api', 'code', 'file', 'main', 'parser', 'tree', 'util'].map(
+        (name) => `--add-exports=jdk.compiler/com.sun.tools.javac.${name}=ALL-UNNAMED`,
+      );
+      await run(main(...exports, 'com.google.googlejavaformat.java.Main', '--dry-run', '--set-exit-if-changed', ...sources));
+    },
+    drivers: { Jedis: main('Driver', 'jedis'), Lettuce: main('Driver', 'lettuce'), "Spring's StringRedisTemplate": main('Driver', 'spring') },
+    example: main('Inbox'),
+    documentedExample: () => {
+      // Maven builds beside the sources, so it gets a copy.
+      cpSync(join(EXAMPLES, 'java'), join(folder, 'example'), { recursive: true });
+      return ['mvn', '-B', '-q', '-f', join(folder, 'example', 'pom.xml'), 'compile', 'exec:java'];
+    },
+  };
+}
+
+/** Installs into an empty folder, unless the folder already holds what these files pin. */
+async function installOnce(folder: string, pinFiles: readonly string[], install: () => Promise<void>): Promise<void> {
+  const stamp = join(folder, '.installed');
+  const pins = pinFiles.map((file) => readFileSync(file, 'utf8')).join('');
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === pins) return;
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder, { recursive: true });
+  await install();
+  writeFileSync(stamp, pins);
+}

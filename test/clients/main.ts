@@ -1,0 +1,38 @@
+import { join } from 'node:path';
+import { parseArgs } from 'node:util';
+import Mocha from 'mocha';
+import { messageOf } from '../../src/base/errors.js';
+import { projectRoot } from '../project-root.js';
+
+const USAGE = `npm run test:clients -- [--short | --only TEXT]
+
+Runs real Redis libraries and the examples in Go, Java and Python against real clusters, and their formatters and linters.
+A language is skipped if its toolchain or registry is absent.
+  --short  what the CI gate runs: all but the cases marked "(long)"
+  --only   the cases whose titles contain this text
+  --help   this`;
+const LONG = '(long)';
+
+async function main(args: readonly string[]): Promise<number> {
+  const flag = { type: 'boolean', default: false } as const;
+  const { values } = parseArgs({ args: [...args], options: { short: flag, only: { type: 'string' }, help: flag } });
+  if (values.help) {
+    console.log(USAGE);
+    return 0;
+  }
+  if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
+  const { default: reporter } = (await import(join(projectRoot, 'test', 'reporter.mjs'))) as { default: Mocha.ReporterConstructor };
+  const mocha = new Mocha({ reporter, failZero: true });
+  if (values.short) mocha.fgrep(LONG).invert();
+  if (values.only !== undefined) mocha.fgrep(values.only);
+  await mocha.addFile(join(projectRoot, 'dist', 'test', 'clients', 'clients.suite.js')).loadFilesAsync();
+  return new Promise((resolve) => void mocha.run((failures) => resolve(failures === 0 ? 0 : 1)));
+}
+
+main(process.argv.slice(2)).then(
+  (code) => process.exit(code),
+  (error: unknown) => {
+    console.error(`${messageOf(error)}\n\n${USAGE}`);
+    process.exit(2);
+  },
+);

@@ -1,0 +1,59 @@
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
+
+const LINE_LIMIT_MS = 60_000;
+const ERROR_CHARS_KEPT = 3_000;
+
+export type Command = readonly [program: string, ...args: string[]];
+export type Env = Readonly<Record<string, string>>;
+
+/** A child process that is driven by lines of text. */
+export class Program {
+  readonly #child: ChildProcessWithoutNullStreams;
+  readonly #lines: AsyncIterator<string>;
+  readonly #exit: Promise<number | null>;
+  #errorText = '';
+
+  constructor([program, ...args]: Command, env: Env) {
+    const child = spawn(program, args, { env: { ...process.env, ...env } });
+    const note = (text: unknown): void => void (this.#errorText = `${this.#errorText}${String(text)}`.slice(-ERROR_CHARS_KEPT));
+    child.on('error', note).stdin.on('error', note);
+    child.stderr.on('data', note);
+    this.#child = child;
+    this.#lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+    this.#exit = new Promise((resolve) => child.once('close', resolve));
+  }
+
+  /** The end of its standard error. */
+  get errorText(): string {
+    return this.#errorText;
+  }
+
+  write(line: string): void {
+    this.#child.stdin.write(`${line}\n`);
+  }
+
+  /** Returns the next line of its output. Throws if it ends first; one that stays silent too long is killed. */
+  async read(): Promise<string> {
+    const line = await this.#limited(this.#lines.next());
+    if (line.done !== true) return line.value;
+    const end = (await this.#exit) ?? `a kill after ${LINE_LIMIT_MS} ms of silence`;
+    throw new Error(`${this.#child.spawnfile} ended with ${end}: ${this.#errorText}`);
+  }
+
+  /** Closes its input, and returns its exit code. */
+  end(): Promise<number | null> {
+    this.#child.stdin.end();
+    return this.#limited(this.#exit);
+  }
+
+  async kill(): Promise<void> {
+    this.#child.kill('SIGKILL');
+    await this.#exit;
+  }
+
+  #limited<Value>(promise: Promise<Value>): Promise<Value> {
+    const timer = setTimeout(() => this.#child.kill('SIGKILL'), LINE_LIMIT_MS);
+    return promise.finally(() => clearTimeout(timer));
+  }
+}
