@@ -37,6 +37,8 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
       'cluster level raise --yes --timeout 30s',
       `set add west --home east --seeds ${other.storeEndpoints} --yes`,
       `import --from csv --file ${cluster.path('counters.csv')} --yes`,
+      // This lowering outlasts the test. Release 0.1.0 cannot read a backup with a write timeout.
+      ...(hasKeys(release) ? ['lease set --write-timeout 1h --yes', 'lease set --write-timeout 5s --allow-lower --yes'] : []),
     ];
     for (const line of lines) await current.ok(line, cluster.storeEndpoints);
     expect((await cluster.storeStatus('store-1')).level).to.equal(NEWEST_LEVEL);
@@ -71,6 +73,7 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     expect((await numbersOf(restored)).map((seq, at) => seq > before[at]!)).to.deep.equal(before.map(() => true));
     const { sets } = await current.ok('set list', restored.storeEndpoints);
     expect((sets as { readonly name: string }[]).map(({ name }) => name)).to.deep.equal(['east', 'west']);
+    if (hasKeys(release)) expect(await current.ok('lease show', restored.storeEndpoints)).to.include({ writeTimeoutMs: 3_600_000 });
   });
 
   async function numbersOf({ endpoints }: TestCluster): Promise<readonly bigint[]> {

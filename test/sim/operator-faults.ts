@@ -5,6 +5,7 @@ import { keySectionCountOf } from '../../src/model/keys.js';
 import type { SeededRandom } from '../unit/seeded-random.js';
 import type { AllocHost } from './alloc-host.js';
 import type { SimCluster } from './cluster.js';
+import { counterAt, type CounterId } from './counter-id.js';
 import type { NetworkFaults } from './network-faults.js';
 import type { StoreHost } from './store-host.js';
 
@@ -18,6 +19,7 @@ const INFORMED_MS = 11_000;
 const RAISED_WRITE_TIMEOUT_MAX_MS = 6_000;
 /** How long writers get a mistaken write timeout before the operator lowers it. */
 const MISTAKEN_TIMEOUT_FOR_MS = 1_000;
+const SLOW_WRITE_EVERY_MS = 300;
 
 /** What operators do to a cluster, at the worst of times. */
 export class OperatorFaults {
@@ -126,16 +128,35 @@ export class OperatorFaults {
     if (leader === undefined || leader.state.level < LOWERING_LEVEL || firstWriteTimeoutMs >= RAISED_WRITE_TIMEOUT_MAX_MS) return false;
     const change = (type: 'raiseWriteTimeout' | 'lowerWriteTimeout', writeTimeoutMs: number): void =>
       cluster.ask(type, (at) => at.propose({ type, writeTimeoutMs, reason: 'operator', atMs: 0 }));
-    if (leader.state.cluster?.grantMs !== undefined) cluster.reached('timeout.raisedWhileLowering');
+    const isLowering = leader.state.cluster?.grantMs !== undefined;
+    const [isSmallRaise, cutsOwner, changesLeader] = [random.chance(0.7) && isLowering, random.chance(0.4), random.chance(0.2)];
+    if (isLowering) cluster.reached('timeout.raisedWhileLowering');
     else if (leader.state.audit.some(({ kind }) => kind === 'lowerWriteTimeout')) cluster.reached('timeout.raisedAfterLowering');
-    change('raiseWriteTimeout', RAISED_WRITE_TIMEOUT_MAX_MS);
+    change('raiseWriteTimeout', RAISED_WRITE_TIMEOUT_MAX_MS / (isSmallRaise ? 2 : 1));
+    const uid = cluster.syncedCounters[0]!;
+    for (let atMs = 0; atMs < MISTAKEN_TIMEOUT_FOR_MS + cluster.options.leaseMs; atMs += SLOW_WRITE_EVERY_MS)
+      world.after(atMs, 'a slow writer reserves', () => this.#writeSlowly(uid));
     world.after(MISTAKEN_TIMEOUT_FOR_MS, 'an operator lowers the write timeout', () => {
+      // The last uid has writers and readers.
       const owner = cluster.leader?.state.sections[cluster.options.sectionCount - 1]?.owner?.allocId;
-      if (owner !== undefined && random.chance(0.4)) network.lateReplies(owner, { byMs: 0, forMs: 0 });
+      if (owner !== undefined && cutsOwner && network.lateReplies(owner, { byMs: 0, forMs: 0 })) cluster.reached('timeout.missedByOwner');
       change('lowerWriteTimeout', firstWriteTimeoutMs);
-      if (random.chance(0.2)) world.after(random.below(MISTAKEN_TIMEOUT_FOR_MS), 'the leader changes', () => void this.transfer(undefined));
+      if (changesLeader) world.after(random.below(MISTAKEN_TIMEOUT_FOR_MS), 'the leader changes', () => void this.transfer(undefined));
     });
     return true;
+  }
+
+  /** Reserves a number whose record may appear until the last moment that its owner granted. */
+  #writeSlowly(counter: CounterId): void {
+    const { apps, world, reading } = this.#cluster;
+    const { client, process } = apps[0]?.app ?? {};
+    if (client === undefined || process?.isAlive !== true || process.isPaused) return;
+    counterAt(client, counter)
+      .reserve()
+      .then(
+        ({ seq, lastsMs }) => reading.hold({ counter, seq, writer: process.name, dueMs: world.nowMs + lastsMs / process.machine.rate }),
+        (error: unknown) => error instanceof SeqError || this.#cluster.onBug(process.name, error),
+      );
   }
 
   /** Longer, or as it was at first: AllocSvrs renew often enough for that. */

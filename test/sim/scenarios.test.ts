@@ -40,7 +40,6 @@ const SYNC: SyncOptions = { writeTimeoutMs: 2_000, writesPerSecond: 2, plainShar
 /** Two attempts that go to the wrong store take 250 ms each. The rest is for the queues of starved processes. */
 const FIRST_RENEWAL_MAX_MS = 600;
 const SHOWN_WITHIN_MS = 500;
-const LOWERING_DICE = 1;
 
 describe('fixed scenarios of a simulated cluster', function () {
   this.timeout(120_000);
@@ -160,10 +159,12 @@ describe('fixed scenarios of a simulated cluster', function () {
 
   it('the write timeout is raised and lowered while owners are cut off: no record is missed, and lowerings end', async () => {
     const sync: SyncOptions = { ...SYNC, writeTimeoutMs: 200, writesPerSecond: 6, troubleShare: 0.5, faults: ['writeTimeoutLower'] };
-    const schedule = [500, 9_000, 22_000].map((atMs, at): Fault => ({ kind: 'writeTimeoutLower', atMs, dice: LOWERING_DICE + at }));
+    // Small raises come early and late in a lowering. The last dice cut the owner off.
+    const dice = [4, 8, 9, 3];
+    const schedule = [500, 2_000, 10_000, 23_000].map((atMs, at): Fault => ({ kind: 'writeTimeoutLower', atMs, dice: dice[at]! }));
     const { violations, situations } = await simulate(drawOptions(1, { ...ORDINARY, sync, safetyMs: 35_000 }), schedule);
     expect(violations).to.deep.equal([]);
-    expect([...situations.keys()]).to.include.members(['timeout.raisedWhileLowering', 'timeout.raisedAfterLowering']);
+    expect([...situations.keys()]).to.include.members(['timeout.raisedWhileLowering', 'timeout.raisedAfterLowering', 'timeout.missedByOwner']);
   });
 
   it('detects a missed record when clock drift exceeds the bound', async () => {

@@ -64,6 +64,7 @@ export const SITUATIONS: readonly string[] = [
   'reader.wokenByToken',
   'reader.watch',
   'owner.droppedAtLimit',
+  'timeout.missedByOwner',
   'timeout.raisedAfterLowering',
   'timeout.raisedWhileLowering',
   'watch.heartbeat',
