@@ -19,6 +19,7 @@ import { opsFrames } from './targets/ops-frames.js';
 import { peerFrames } from './targets/peer-frames.js';
 import { placementServiceTarget } from './targets/placement-service.js';
 import { raft } from './targets/raft.js';
+import { redisCommands } from './targets/redis-commands.js';
 import { routing } from './targets/routing.js';
 import { seqService } from './targets/seq-service.js';
 import { setMap } from './targets/set-map.js';
@@ -31,6 +32,7 @@ export const targets: readonly Target[] = [
   opsFrames,
   counterRequests,
   httpRequests,
+  redisCommands,
   storeServiceTarget,
   placementServiceTarget,
   adminServiceTarget,

@@ -13,6 +13,7 @@ import { MISTAKE_MUTANTS } from './mistake-mutants.js';
 import { MODEL_MUTANTS } from './model-mutants.js';
 import { RAFT_MUTANTS } from './raft-mutants.js';
 import { READER_MUTANTS } from './reader-mutants.js';
+import { REDIS_MUTANTS } from './redis-mutants.js';
 import { RPC_MUTANTS } from './rpc-mutants.js';
 import { SECOND_FAULT_MUTANTS } from './second-fault-mutants.js';
 import { STABILITY_MUTANTS } from './stability-mutants.js';
@@ -38,6 +39,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MODEL_MUTANTS,
   ...RAFT_MUTANTS,
   ...READER_MUTANTS,
+  ...REDIS_MUTANTS,
   ...RPC_MUTANTS,
   ...SECOND_FAULT_MUTANTS,
   ...STABILITY_MUTANTS,

@@ -6,7 +6,7 @@ import type { FairQueue } from '../../base/scheduler.js';
 import type { Target } from '../../client/routing/table.js';
 import { certificateOf } from '../../rpc/auth/tls.js';
 import type { Served } from '../../rpc/server/listener.js';
-import { forward } from '../backend.js';
+import { counterOf } from '../backend.js';
 import type { Drain } from '../drain.js';
 import { COMMANDS, rejectionOf } from './commands.js';
 import { exceptionOf } from './counter-commands.js';
@@ -69,6 +69,8 @@ export class RedisConnection implements Served, PipelineHost {
   /** `draining` runs the commands that have arrived, and `closing` only sends the replies that are due. */
   #state: 'open' | 'draining' | 'closing' = 'open';
   #isScheduled = false;
+  /** Whether the last commands left calls in flight. The next ones then wait for the end of the turn. */
+  #wasForwarded = false;
   /** Whether the parser has returned all complete commands. */
   #needsInput = true;
   /** The writes that wait for the client to read. */
@@ -83,6 +85,12 @@ export class RedisConnection implements Served, PipelineHost {
     this.#onRequest = onRequest;
     this.#session = new Session(host, { id, pipeline: this.#pipeline, certificate: certificateOf(socket), address: socket.remoteAddress ?? '' });
     socket.on('data', (chunk: Buffer) => this.#onData(chunk));
+    // A script may close its side after its last command, and still read the replies.
+    socket.allowHalfOpen = true;
+    socket.on('end', () => {
+      this.#session.isClosed = true;
+      this.drain();
+    });
   }
 
   drain(): void {
@@ -111,10 +119,12 @@ export class RedisConnection implements Served, PipelineHost {
     this.destroy();
   }
 
-  takeRange(counter: Target, count: number): Promise<{ readonly last: bigint }> {
+  /** This is the hot path of a gateway. forward() would add three promises and two copies of the options. */
+  take(target: Target, count: number): Promise<bigint> {
     const { backend, callOptions } = this.#host;
     assert(backend !== undefined, 'a command is admitted only after the node has started');
-    return forward(backend.client, { type: 'next', counter, count, floor: 0n }, callOptions);
+    const counter = counterOf(backend.client, target);
+    return count === 1 ? counter.next(callOptions) : counter.nextRange(count, callOptions).then(({ last }) => last);
   }
 
   replyTo(error: unknown): Reply {
@@ -127,7 +137,7 @@ export class RedisConnection implements Served, PipelineHost {
     this.#host.usage.inFlightCount += count;
   }
 
-  /** Waits for the end of the turn, so that one write carries all replies of that turn. */
+  /** Waits for the end of the turn, so that the calls of all connections share frames, and one write carries many replies. */
   onReady(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -147,7 +157,7 @@ export class RedisConnection implements Served, PipelineHost {
     this.#needsInput = false;
     if (this.#isScheduled) return;
     const now = this.#host.clock.now();
-    if (this.#host.queue.tryStart(now.monoMs)) this.#serve(now);
+    if (!this.#wasForwarded && this.#host.queue.tryStart(now.monoMs)) this.#serve(now);
     else this.onReady();
   }
 
@@ -155,6 +165,7 @@ export class RedisConnection implements Served, PipelineHost {
   #serve(now: Instant): void {
     if (this.#socket.destroyed) return;
     const { hasCalled } = this.#session;
+    const hasInput = !this.#needsInput;
     try {
       this.#runCommands(now);
     } catch (error) {
@@ -162,6 +173,7 @@ export class RedisConnection implements Served, PipelineHost {
       this.#pipeline.addReply(this.replyTo(error));
       this.#state = 'closing';
     }
+    if (hasInput) this.#wasForwarded = this.#pipeline.depth > 0;
     // A balancer moves no open connection, so only new callers show whether it has noticed a drain.
     if (hasCalled !== this.#session.hasCalled) this.#host.drain.noteCall(now.monoMs);
     this.#send(this.#pipeline.takeReady());

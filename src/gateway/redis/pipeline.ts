@@ -25,7 +25,7 @@ export interface GeneralCall {
 /** What a pipeline needs from its connection. */
 export interface PipelineHost {
   /** Takes `count` numbers and resolves to the last. */
-  takeRange(target: Target, count: number): Promise<{ readonly last: bigint }>;
+  take(target: Target, count: number): Promise<bigint>;
   /** Encodes and counts the error of one command. */
   replyTo(error: unknown): Reply;
   /** Called when operations begin or, with a negative count, end. */
@@ -37,6 +37,8 @@ export interface PipelineHost {
 /** The place of a call among the replies. */
 interface Slot {
   readonly call: Call;
+  /** Whether the call is an increment that was read together with the call before it. */
+  readonly isJoined: boolean;
   reply: Reply | undefined;
   /** The immediate replies between this call and the next. */
   following: Reply;
@@ -68,6 +70,8 @@ export class Pipeline {
   #first: Slot | undefined;
   #last: Slot | undefined;
   #ready: Reply = '';
+  /** Whether a call was added since the last takeReady(). */
+  #hasNewCall = false;
 
   constructor(host: PipelineHost) {
     this.#host = host;
@@ -95,7 +99,8 @@ export class Pipeline {
 
   /** Starts a call as soon as all earlier calls on its counters have ended. */
   addCall(call: Call): void {
-    const slot: Slot = { call, reply: undefined, following: '', next: undefined };
+    const slot: Slot = { call, isJoined: this.#hasNewCall && 'target' in call, reply: undefined, following: '', next: undefined };
+    this.#hasNewCall = true;
     if (this.#last === undefined) this.#first = slot;
     else this.#last.next = slot;
     this.#last = slot;
@@ -112,6 +117,7 @@ export class Pipeline {
   takeReady(): Reply {
     const ready = this.#ready;
     this.#ready = '';
+    this.#hasNewCall = false;
     return ready;
   }
 
@@ -135,19 +141,23 @@ export class Pipeline {
 
   #start(task: Task): void {
     const { call } = task.slots[0];
-    const fail = (error: unknown): void => this.#end(task, () => this.#host.replyTo(error));
-    if (!('target' in call)) return void call.run().then((reply) => this.#end(task, () => reply), fail);
-    this.#host.takeRange(call.target, task.count).then(({ last }) => {
-      let leftCount = task.count;
-      this.#end(task, (member) => ('target' in member ? member.encode(last - BigInt((leftCount -= member.count))) : ''));
-    }, fail);
+    const outcome = 'target' in call ? this.#host.take(call.target, task.count) : call.run();
+    outcome.then(
+      (result) => this.#end(task, result),
+      (error: unknown) => this.#end(task, { error }),
+    );
   }
 
-  #end(task: Task, replyOf: (call: Call) => Reply): void {
+  /** `result` is the reply to a general call, the last number of the increments, or a failure. */
+  #end(task: Task, result: Reply | bigint | { readonly error: unknown }): void {
+    let leftCount = task.count;
     for (const slot of task.slots) {
-      slot.reply = replyOf(slot.call);
+      const { call } = slot;
+      if (typeof result === 'object') slot.reply = this.#host.replyTo(result.error);
+      else if (typeof result === 'bigint' && 'target' in call) slot.reply = call.encode((leftCount -= call.count) === 0 ? result : result - BigInt(leftCount));
+      else slot.reply = String(result);
       this.heldBytes += slot.reply.length;
-      this.#host.onInFlight(-weightOf(slot.call));
+      this.#host.onInFlight(-weightOf(call));
     }
     const { call } = task.slots[0];
     if ('target' in call) this.#dequeue(task, call.target);
@@ -168,7 +178,8 @@ export class Pipeline {
       this.depth -= 1;
     }
     if (this.#first === undefined) this.#last = undefined;
-    this.#host.onReady();
+    // A write costs more than ten increments, so those that were read together are answered together.
+    if (this.#first?.isJoined !== true) this.#host.onReady();
   }
 }
 

@@ -1,9 +1,9 @@
 import { optional, SeqError, show } from '../../base/errors.js';
-import type { CallOptions, SeqClient, SettleOutcome, Stability } from '../../client/client.js';
+import type { CallOptions, Stability } from '../../client/client.js';
 import type { Target } from '../../client/routing/table.js';
 import { UID_MAX } from '../../model/ids.js';
 import { BATCH_ITEMS_MAX, costOf, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
-import { type Backend, serve } from '../backend.js';
+import { type Backend, counterOf, serveMany } from '../backend.js';
 import { invalid, parseWhole, targetAt } from './arguments.js';
 import type { Words } from './parser.js';
 import type { Call } from './pipeline.js';
@@ -27,9 +27,10 @@ function reserve(words: Words, session: Session): Call {
     const counters = targets.map((target) => counterOf(backend.client, target));
     const { id, seqs, lastsMs } = await backend.client.reserveMany(counters, callOptions);
     const ticket = { id, lastsMs, seqs: new Map(targets.map((target, at) => [target, seqs[at] ?? 0n])) };
-    // The ticket will reach no writer, so readers need not wait for its numbers.
-    if (session.isClosed) await Promise.all(endAll(backend, ticket, { cancel: true, options: callOptions }));
-    return array([bulk(formatTicket(ticket)), ...seqs.map((seq) => bulk(seq))]);
+    if (!session.isClosed) return array([bulk(formatTicket(ticket)), ...seqs.map((seq) => bulk(seq))]);
+    // The writer has left, so readers need not wait. A cancelled ticket must NEVER be sent.
+    await endAll(backend, ticket, { cancel: true, options: callOptions });
+    throw new SeqError('ABORTED', 'the client closed its connection, so the reservation was cancelled', { definite: true });
   };
   return { targets, run };
 }
@@ -41,7 +42,7 @@ function settle(words: Words, session: Session): Call {
   const targets = [...ticket.seqs.keys()];
   const backend = session.admit('settle', costOf({ type: 'settle' }, targets.length));
   const run = async (): Promise<Reply> => {
-    const outcomes = await Promise.all(endAll(backend, ticket, { cancel: false, options: session.host.callOptions }));
+    const outcomes = await endAll(backend, ticket, { cancel: false, options: session.host.callOptions });
     return array(targets.filter((_target, at) => outcomes[at] === 'late' || (outcomes[at] !== 'inTime' && !isInTime)).map((target) => bulk(target)));
   };
   return { targets, run };
@@ -50,20 +51,15 @@ function settle(words: Words, session: Session): Call {
 function cancel(words: Words, session: Session): Call {
   const ticket = parseTicket(words.text(1));
   const backend = session.admit('settle', costOf({ type: 'settle' }, ticket.seqs.size));
-  const run = () => Promise.all(endAll(backend, ticket, { cancel: true, options: session.host.callOptions })).then(() => OK);
+  const run = () => endAll(backend, ticket, { cancel: true, options: session.host.callOptions }).then(() => OK);
   return { targets: [...ticket.seqs.keys()], run };
 }
 
 /** A failure counts as `unknown`: the reservation expires by itself, and the writer's transaction is already over. */
-function endAll(backend: Backend, { id, seqs }: Ticket, how: { readonly cancel: boolean; readonly options: CallOptions }): Promise<SettleOutcome>[] {
-  return [...seqs].map(async ([counter, seq]) => {
-    try {
-      return (await serve(backend, { type: 'settle', counter, id, seq, cancel: how.cancel }, how.options)).outcome;
-    } catch (error) {
-      if (error instanceof SeqError) return 'unknown';
-      throw error;
-    }
-  });
+async function endAll(backend: Backend, { id, seqs }: Ticket, { cancel, options }: { readonly cancel: boolean; readonly options: CallOptions }) {
+  const operations = [...seqs].map(([counter, seq]) => ({ type: 'settle', counter, id, seq, cancel }) as const);
+  const answers = await serveMany(backend, operations, { ...options, waitMs: 0 });
+  return answers.map((answer) => (answer instanceof SeqError ? 'unknown' : answer.outcome));
 }
 
 /** One counter of SEQ.STABLE. `token` is present if the reader asked for early hints. */
@@ -130,8 +126,4 @@ function rowsOf(words: Words, { kindAt, columns }: { readonly kindAt: number; re
     throw invalid(`KEY or UID must be followed by 1 to ${BATCH_ITEMS_MAX} times '${columns.join(' ')}', ${got}`);
   }
   return Array.from({ length: count }, (_row, index) => kindAt + 1 + index * columns.length);
-}
-
-function counterOf(client: SeqClient, target: Target) {
-  return typeof target === 'string' ? client.key(target) : client.uid(target);
 }

@@ -47,7 +47,7 @@ export class Session {
   roundsIntegers = false;
   /** Whether a command has asked for a counter. Health checks never do. */
   hasCalled = false;
-  /** Set once no reply can reach the client. */
+  /** Set once the client has closed its side of the connection. */
   isClosed = false;
   readonly #address: string;
   #credentials: CallerCredentials;

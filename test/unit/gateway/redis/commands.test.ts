@@ -1,8 +1,9 @@
 import { expect } from 'chai';
 import { Redis } from 'ioredis';
+import { systemClock } from '../../../../src/base/clock.js';
 import { SeqClient } from '../../../../src/client/client.js';
 import { SERVERS, type Server } from '../../contract/servers.js';
-import { redisFixture } from './fixture.js';
+import { redisFixture, until } from './fixture.js';
 import { encode, plain, type Value } from './resp.js';
 
 /** A command, and its reply or a pattern for it. */
@@ -133,6 +134,22 @@ describe('the commands of the Redis port', () => {
     await client.key('unread').write(() => undefined);
     expect(await redis.say('INCR unread')).to.equal(2n);
     expect((await client.key('unread').stability()).stable ?? 0n).to.satisfy((stable: bigint) => stable < 2n);
+  });
+
+  it('takes no number at the owner after its lease, by the clock reading of the command', async () => {
+    const key = { bytes: Buffer.from('leased'), from: 0, to: 6 };
+    const own = await SERVERS['an AllocSvr']!();
+    const take = (laterMs: number) => {
+      const { monoMs, wallMs, uptimeMs } = systemClock.now();
+      return own.local?.takeKey(key, 1, { monoMs: monoMs + laterMs, wallMs: wallMs + laterMs, uptimeMs: uptimeMs + laterMs });
+    };
+    try {
+      // The first number opens the counter's page, and the second takes the fast path.
+      for (const wanted of [1n, 2]) await until(() => take(0) === wanted);
+      expect(take(3_600_000)).to.equal(undefined);
+    } finally {
+      own.close();
+    }
   });
 
   it('rejects a key that is not UTF-8, and names the cure for a serialized Java string', async () => {

@@ -108,6 +108,18 @@ describe('the pipeline of a Redis connection', () => {
     expect([await Promise.all(replies), requests]).to.deep.equal([[1n, 1n, '-closed'], []]);
   });
 
+  it('answers a client that has closed its side after its last command', async () => {
+    const { client, connect, taken } = await startManual();
+    const replies = client.pipeline(['INCR a']);
+    const [request] = await taken(1);
+    await new Promise<void>((resolve) => client.socket.end(resolve));
+    // A round trip lets the gateway read the end first.
+    expect(await connect().say('PING')).to.equal('PONG');
+    request?.finish();
+    expect(await Promise.all(replies)).to.deep.equal([1n]);
+    await client.closed;
+  });
+
   describe('with large messages', () => {
     const BIG = 'x'.repeat(256 * KIB);
     const LIMITS = { bytesPerConnectionMax: 512 * KIB, bytesMax: 600 * KIB };

@@ -73,7 +73,7 @@ describe('writers and readers on the Redis port', () => {
     const redis = connect();
     void redis.say('SEQ.RESERVE KEY d');
     await until(() => grant !== undefined);
-    redis.socket.destroy();
+    redis.socket.resetAndDestroy();
     await until(() => gateway.stats.openCount === 0);
     grant?.({ id: 'x', seqs: [7n], lastsMs: 1_000 });
     await until(() => gateway.underWay['operations'] === 0);

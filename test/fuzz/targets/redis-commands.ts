@@ -1,0 +1,136 @@
+import type { Socket } from 'node:net';
+import { Duplex } from 'node:stream';
+import { nextTurn, systemClock as clock } from '../../../src/base/clock.js';
+import { SeqError } from '../../../src/base/errors.js';
+import { FairQueue } from '../../../src/base/scheduler.js';
+import type { Backend } from '../../../src/gateway/backend.js';
+import { Drain } from '../../../src/gateway/drain.js';
+import { type ConnectionHost, RedisConnection } from '../../../src/gateway/redis/connection.js';
+import { REDIS_LIMITS } from '../../../src/gateway/redis/limits.js';
+import { SEQ_MAX, UID_MAX } from '../../../src/model/ids.js';
+import { decode, encode, ReplyError, type Value } from '../../unit/gateway/redis/resp.js';
+import { mustHold, type Target } from '../target.js';
+
+const COMMANDS = [
+  'INCR a',
+  'INCRBY a 1000000',
+  'SETNX a 7',
+  'SET a 7 NX',
+  'GET a',
+  'SEQ.NEXT UID 18446744073709551615 COUNT 5 FLOOR 9223372036854775807 STRICT',
+  'SEQ.CURRENT KEY \u{1f600}',
+  'SEQ.ADVANCE KEY a 9223372036854775807',
+  'SEQ.RESERVE KEY a b a',
+  'SEQ.SETTLE id.1000:1.kYQ:2.u7 999',
+  'SEQ.CANCEL id.1000:1.kYQ',
+  'SEQ.STABLE BLOCK 60000 KEY a 0 b 5',
+  'SEQ.STABLE EARLY UID 1 0 18446744073709551615',
+  'HELLO 3 AUTH default token SETNAME app',
+  'CLIENT SETINFO LIB-NAME ioredis',
+  'CLIENT GETNAME',
+  'ECHO a\r\n+b',
+  'INFO',
+  'MULTI',
+  'EXEC',
+  'DISCARD',
+  'RESET',
+  'QUIT',
+];
+const OTHER_INPUTS = ['PING\r\n', '\r\n', '*0\r\n', '*4096\r\n', '*1\r\n$1048576\r\n', 'POST / HTTP/1.1\r\nHost: localhost\r\n\r\n'];
+const WORDS = [...new Set(COMMANDS.flatMap((command) => command.split(' '))), '', '-1', '0', '1e3', '9223372036854775808', 'k'.repeat(513)];
+
+/** The bytes of one connection to the Redis port. They are served twice: whole, and cut into small chunks. */
+export const redisCommands: Target = {
+  name: 'redis-commands',
+  about: "what a client sends to the port for Redis' protocol",
+  shape: { parts: 'one', payload: 'text', words: [...WORDS, ...OTHER_INPUTS] },
+  generate(random) {
+    const pick = (items: readonly string[]): string => items[random.below(items.length)] ?? '';
+    const parts = Array.from({ length: 1 + random.below(8) }, () => {
+      if (random.below(12) === 0) return Buffer.from(pick(OTHER_INPUTS));
+      const words = pick(COMMANDS).split(' ');
+      // A mutation of the bytes mostly breaks the lengths, so the arguments are varied here.
+      if (random.below(3) === 0) words.splice(random.below(words.length + 1), random.below(2), pick(WORDS));
+      return encode(...words);
+    });
+    return Buffer.concat(parts);
+  },
+  async feed(input) {
+    const whole = await converse(input, input.length);
+    const cut = await converse(input, 1 + Math.floor(input.length / 50) + ((input[1] ?? 0) % 7));
+    mustHold(whole.output.equals(cut.output), 'the replies do not depend on how the input is cut');
+    const replies: Value[] = [];
+    for (let at = 0; at < whole.output.length; ) {
+      const reply = decode(whole.output, at);
+      mustHold(reply !== undefined, 'every reply is complete');
+      replies.push(reply[0]);
+      at = reply[1];
+    }
+    mustHold(replies.length <= whole.stats.commandCount + whole.stats.brokenCount, 'no command gets two replies');
+    mustHold(!/^[A-Z]+ \S+ HTTP/.test(Buffer.from(input).toString('latin1')) || whole.stats.commandCount === 0, 'an HTTP request runs nothing');
+    return replies.length === 0 ? 'ok' : replies.map((reply) => (reply instanceof ReplyError ? reply.message : 'ok'));
+  },
+};
+
+/** Sends the input in chunks, closes the client's side, and returns what came back until the gateway closed too. */
+async function converse(input: Uint8Array, chunkBytes: number) {
+  const written: Buffer[] = [];
+  const bugs: unknown[] = [];
+  const stream = new Duplex({ read: () => undefined, write: (chunk: Buffer, _encoding, done) => done(void written.push(chunk)) });
+  const socket = Object.assign(stream, { destroySoon: () => stream.end(() => stream.destroy()) });
+  const host: ConnectionHost = {
+    backend,
+    authenticator: undefined,
+    callOptions: {},
+    clock,
+    limits: REDIS_LIMITS,
+    queue: new FairQueue(clock, { tasksPerTurn: 16 }),
+    drain: new Drain(clock),
+    stats: { commandCount: 0, failedCounts: new Map(), brokenCount: 0, lateCount: 0 },
+    usage: { inFlightCount: 0, bytes: 0 },
+    onBug: (error) => bugs.push(error),
+  };
+  const connection = new RedisConnection(socket as unknown as Socket, host, { id: 1, onRequest: () => undefined });
+  const closed = new Promise((resolve) => socket.once('close', resolve));
+  const isBusy = (): boolean => !socket.destroyed && (socket.readableLength > 0 || host.queue.waitingCount + host.usage.inFlightCount > 0);
+  for (let at = 0; at < input.length; at += chunkBytes) {
+    socket.push(Buffer.from(input.subarray(at, at + chunkBytes)));
+    do await new Promise<void>((resolve) => nextTurn(resolve));
+    while (isBusy());
+  }
+  socket.push(null);
+  await closed;
+  connection.destroy();
+  if (bugs.length > 0) throw bugs[0];
+  mustHold(host.usage.inFlightCount === 0 && host.usage.bytes === 0, 'a closed connection holds nothing');
+  return { output: Buffer.concat(written), stats: host.stats };
+}
+
+const isSeq = (value: unknown, min: bigint): boolean => typeof value === 'bigint' && value >= min && value <= SEQ_MAX;
+
+async function answer<Answer>(isValid: boolean, value: Answer): Promise<Answer> {
+  mustHold(isValid, 'only valid arguments reach the client');
+  return value;
+}
+
+/** Its answers are constant, so merged increments are rejected: their replies would depend on the chunks. */
+const counter = {
+  next: () => Promise.reject(new SeqError('TIMEOUT', 'no\r\nowner')),
+  nextRange: (count: number) => answer(Number.isInteger(count) && count >= 1 && count <= 1_000_000, 0).then(counter.next),
+  current: ({ floor }: { floor: bigint }) => answer(isSeq(floor, 0n), { seq: SEQ_MAX, exact: true }),
+  advance: (to: bigint) => answer(isSeq(to, 1n), to),
+  settle: (id: string, { seq }: { seq: bigint }) => answer(id.length >= 1 && id.length <= 128 && isSeq(seq, 1n), 'unknown'),
+};
+
+const client = {
+  uid: (uid: bigint) => (mustHold(uid >= 0n && uid <= UID_MAX, 'a uid is in its range'), counter),
+  key: (key: string) => (mustHold(key !== '' && Buffer.byteLength(key) <= 512, 'a key has 1 to 512 bytes'), counter),
+  reserveMany: (counters: unknown[]) => answer(counters.length <= 1_000, { id: 'id', lastsMs: 1, seqs: counters.map(() => SEQ_MAX) }),
+  stabilityMany: (queries: { after: bigint }[], { waitMs = 0 }) =>
+    answer(
+      waitMs <= 60_000 && queries.every(({ after }) => isSeq(after, 0n)),
+      queries.map(() => ({ stable: 5n, latest: SEQ_MAX, token: 1n })),
+    ),
+};
+
+const backend = { client, table: () => undefined, charge: () => undefined } as unknown as Backend;
