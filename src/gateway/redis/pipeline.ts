@@ -154,7 +154,8 @@ export class Pipeline {
     for (const slot of task.slots) {
       const { call } = slot;
       if (typeof result === 'object') slot.reply = this.#host.replyTo(result.error);
-      else if (typeof result === 'bigint' && 'target' in call) slot.reply = call.encode((leftCount -= call.count) === 0 ? result : result - BigInt(leftCount));
+      else if (typeof result === 'bigint' && 'target' in call)
+        slot.reply = call.encode((leftCount -= call.count) === 0 ? result : result - BigInt(leftCount));
       else slot.reply = String(result);
       this.heldBytes += slot.reply.length;
       this.#host.onInFlight(-weightOf(call));
