@@ -62,11 +62,12 @@ export async function redis(address: string, local?: Local): Promise<Protocol> {
         case 'settle':
           return settle(operation);
         case 'stable': {
-          const { after, waitMs } = operation;
-          if (waitMs > 0) await callOn(reader, ['SEQ.STABLE', 'BLOCK', waitMs, ...counter, after]);
+          const { after, waitMs, token: known } = operation;
+          const query = known === undefined ? [...counter, after] : ['EARLY', ...counter, after, known];
+          if (waitMs > 0) await callOn(reader, ['SEQ.STABLE', 'BLOCK', waitMs, ...query]);
           // A counter without a row has no number above the cursor.
-          const [[, stable, latest] = ['', after, after]] = await callOn<string[][]>(reader, ['SEQ.STABLE', 'EARLY', ...counter, after, 0]);
-          return { stable, latest };
+          const [[, stable, latest, token] = ['', after, after]] = await callOn<string[][]>(reader, ['SEQ.STABLE', 'EARLY', ...counter, after, 0]);
+          return { stable, latest, token };
         }
         default:
           return unreachable(operation);
