@@ -143,11 +143,14 @@ describe('the commands of the Redis port', () => {
       const { monoMs, wallMs, uptimeMs } = systemClock.now();
       return own.local?.takeKey(key, 1, { monoMs: monoMs + laterMs, wallMs: wallMs + laterMs, uptimeMs: uptimeMs + laterMs });
     };
+    const opener = SeqClient.lazy({ endpoints: [own.address], timeoutMs: 15_000 });
     try {
-      // The slow path returns a bigint.
+      // A section is opened by its first call. The slow path returns a bigint.
+      await opener.key('leased').next();
       await until(() => typeof take(0) === 'number');
       expect(take(3_600_000)).to.equal(undefined);
     } finally {
+      await opener.close();
       own.close();
     }
   });
