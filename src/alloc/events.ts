@@ -2,6 +2,7 @@ import type { SeqError } from '../base/errors.js';
 import type { ClockJumpKind } from '../model/clock-jump.js';
 import type { AllocId, Epoch, Incarnation, SectionId, Seq } from '../model/ids.js';
 import type { Version } from '../model/version.js';
+import type { AdvanceOrigin } from './types.js';
 
 /**
  * A frequent event that is emitted through an EventThrottle. `leftOutCount` is the number of similar events that were
@@ -49,6 +50,8 @@ export type AllocEvent =
       readonly floor: bigint;
       readonly current: Seq;
     })
+  /** An advance skipped many numbers. */
+  | (Throttled & AdvanceOrigin & { readonly type: 'largeAdvance'; readonly before: Seq; readonly after: Seq })
   /** The exact counters of a section arrived from its previous owner, so no uid skips numbers. */
   | {
       readonly type: 'handoffInstalled';

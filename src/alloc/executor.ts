@@ -6,10 +6,20 @@ import type { Result } from '../model/operation.js';
 import { AdvanceLimiter, type AdvanceLimits, DEFAULT_ADVANCE_LIMITS, FREE_COUNT_MAX } from './api/limits.js';
 import type { SectionAllocator } from './counters/section-allocator.js';
 import type { StabilityTracker } from './readers/stability.js';
-import type { CounterLocation, LocatedOperation } from './types.js';
+import type { AdvanceOrigin, CounterLocation, LocatedOperation } from './types.js';
 
 /** Retry hint for a floor above the counter: about one renewal. */
 const FLOOR_RETRY_AFTER_MS = 100;
+
+/** An advance that skips more numbers than this leaves an audit line. */
+const LARGE_ADVANCE = 1_000_000n;
+
+/** `isHighest` says that the counter has passed all that share its section's ceiling. */
+export interface LargeAdvance extends AdvanceOrigin {
+  readonly before: Seq;
+  readonly after: Seq;
+  readonly isHighest: boolean;
+}
 
 interface FloorAlarm {
   readonly allocator: SectionAllocator;
@@ -24,6 +34,7 @@ interface ExecutorOptions {
   readonly limits?: AdvanceLimits | undefined;
   /** Called before an operation is rejected because its caller has seen a number above the counter. */
   readonly onFloorAbove?: (alarm: FloorAlarm) => void;
+  readonly onLargeAdvance?: (advance: LargeAdvance) => void;
 }
 
 /** Defines what each operation does to a counter. It never waits, and it knows nothing of leases and owners. */
@@ -35,11 +46,13 @@ export class Executor {
   readonly advanceLimiter: AdvanceLimiter;
   readonly #stability: StabilityTracker;
   readonly #onFloorAbove: ExecutorOptions['onFloorAbove'];
+  readonly #onLargeAdvance: ExecutorOptions['onLargeAdvance'];
 
-  constructor({ clock, stability, limits = DEFAULT_ADVANCE_LIMITS, onFloorAbove }: ExecutorOptions) {
+  constructor({ clock, stability, limits = DEFAULT_ADVANCE_LIMITS, onFloorAbove, onLargeAdvance }: ExecutorOptions) {
     this.advanceLimiter = new AdvanceLimiter(clock, limits);
     this.#stability = stability;
     this.#onFloorAbove = onFloorAbove;
+    this.#onLargeAdvance = onLargeAdvance;
   }
 
   /**
@@ -63,8 +76,12 @@ export class Executor {
         return { type: 'current', seq, exact: exact && !allocator.isKeySection, epoch };
       }
       case 'advance': {
+        const [before, sharedMax] = [allocator.current(slot).seq, allocator.sharedMax];
         const seq = this.advanceLimiter.advance(allocator, slot, operation.to);
         if (seq === undefined) return undefined;
+        const { origin } = operation.counter;
+        if (origin !== undefined && seq - before > LARGE_ADVANCE)
+          this.#onLargeAdvance?.({ ...origin, before, after: seq, isHighest: seq > sharedMax });
         // An import may still be storing records under the numbers that it skipped.
         this.#stability.stamp(section, slot);
         return { type: 'current', seq, exact: true, epoch };

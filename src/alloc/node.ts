@@ -1,6 +1,7 @@
 import { type Clock, type Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import { EventThrottle } from '../base/observer.js';
+import { TokenBucket } from '../base/token-bucket.js';
 import type { UnderWay } from '../base/under-way.js';
 import { type Geometry, locate } from '../model/geometry.js';
 import { type AllocId, type Incarnation, parseUid, type SectionId } from '../model/ids.js';
@@ -13,7 +14,7 @@ import type { AdvanceLimits } from './api/limits.js';
 import type { OwnedSections } from './counters/owned-sections.js';
 import { SectionAllocator } from './counters/section-allocator.js';
 import { residentUidCountOf, type SectionStats, sectionStatsOf } from './counters/section-stats.js';
-import { Executor } from './executor.js';
+import { Executor, type LargeAdvance } from './executor.js';
 import { INSTALL_LIMIT_MS } from './handoff/receiver.js';
 import type { HandoffSender } from './handoff/sender.js';
 import type { ServingGuard } from './lease/serving-guard.js';
@@ -32,6 +33,8 @@ const RETRY_AFTER_MS = 100;
 const MOVING_RETRY_AFTER_MS = 20;
 /** The longest that a call waits for a moving section. It slightly exceeds the wait for the section's counters. */
 const MOVE_WAIT_MAX_MS = INSTALL_LIMIT_MS + 200;
+/** The audit lines for large advances that stay below the highest counter of their section. */
+const LOWER_ADVANCE_LINES = { perSecond: 10, burst: 1_000 };
 
 /**
  * One incarnation of an AllocSvr. It hands out numbers from the sections that it owns while it holds a valid lease.
@@ -75,6 +78,7 @@ export class AllocNode implements Locator {
       clock: options.clock,
       stability: this.stability,
       limits: options.limits,
+      onLargeAdvance: advanceAuditor(options),
       onFloorAbove: ({ allocator, floor, current }) => {
         const { section, epoch } = allocator;
         this.#floorAlarms.emit((leftOutCount) => this.#observe({ type: 'floorAboveCurrent', section, epoch, floor, current, leftOutCount }));
@@ -292,6 +296,21 @@ export class AllocNode implements Locator {
     const redirect = { id: alloc.id, address: alloc.address };
     return new SeqError('NOT_OWNER', `section ${section} belongs to '${alloc.id}' at ${alloc.address}`, { redirect });
   }
+}
+
+/** Reports large advances. An import makes millions below the highest counter, which lift no other, so those are limited. */
+function advanceAuditor({ clock, observe }: Pick<OwnershipOptions, 'clock' | 'observe'>): (advance: LargeAdvance) => void {
+  const lines = new TokenBucket(LOWER_ADVANCE_LINES, clock.nowMs());
+  let leftOutCount = 0;
+  return ({ isHighest, ...advance }) => {
+    if (!isHighest && lines.waitMs(clock.nowMs()) > 0) {
+      leftOutCount += 1;
+      return;
+    }
+    if (!isHighest) lines.take(1);
+    observe({ type: 'largeAdvance', ...advance, leftOutCount });
+    leftOutCount = 0;
+  };
 }
 
 /** A STRICT call may use only the allocator that was confirmed, and only while it is open (allocation rule 30). */

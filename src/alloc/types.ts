@@ -10,6 +10,17 @@ export interface CounterLocation {
   readonly slot: Slot;
   /** The key, with one character for each byte. Absent for a uid. */
   readonly key?: string | undefined;
+  /** Present only in an advance. */
+  readonly origin?: AdvanceOrigin;
+}
+
+/** Who asked for an advance and how they named its counter, for the audit line. */
+export interface AdvanceOrigin {
+  readonly counter: string;
+  /** The authenticated name, if any, and the address. */
+  readonly who: string;
+  /** The caller of a gateway, or whoever else `who` names. Unverified. */
+  readonly requestedBy: string;
 }
 
 export type LocatedOperation = Operation<CounterLocation>;

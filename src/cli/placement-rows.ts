@@ -80,6 +80,13 @@ export function sectionRow({ firstSection, sectionCount, ...section }: SectionVi
   };
 }
 
+/** Returns the ceiling of one slot of a section, or without a slot the shared one. */
+export function ceilingIn({ maxSeq, ceilings }: SectionView, slot: number | undefined): bigint {
+  const shared = ceilings?.sharedMaxSeq ?? maxSeq;
+  const own = ceilings?.own.find((each) => each.slot === slot)?.ceiling ?? 0n;
+  return own > shared ? own : shared;
+}
+
 export function uidsText({ firstUid, lastUid }: Pick<SectionRow, 'firstUid' | 'lastUid'>): string {
   return firstUid === undefined ? 'keys' : `${firstUid}..${lastUid}`;
 }

@@ -4,12 +4,14 @@ import { asOneSentence, busyError, closedError } from './errors.js';
 import type { CallMethod, ClientStats } from './metrics.js';
 import { callMany, pushTo } from './next-many.js';
 import {
+  type AdvanceOptions,
   type CallOptions,
   CALLS_IN_FLIGHT_MAX,
   type CallTerms,
   type ClientConfig,
   type LooseTarget,
   parseCallOptions,
+  splitAdvanceOptions,
   parseUidCallOptions,
   type UidCallOptions,
 } from './options.js';
@@ -88,9 +90,12 @@ export class Calls {
   }
 
   /** Advances a counter. Frames do not carry this operation, so each attempt is a unary call. */
-  async advance(target: Target, to: bigint, options: CallOptions | undefined): Promise<bigint> {
-    const terms = this.#parse('advance', options);
-    return this.#callOwner({ method: 'advance', target, terms }, ({ attempts }, address, scope) => attempts.advance(address, { target, to }, scope));
+  async advance(target: Target, to: bigint, options: AdvanceOptions | undefined): Promise<bigint> {
+    const [requestedBy, others] = splitAdvanceOptions(options);
+    const terms = this.#parse('advance', others);
+    return this.#callOwner({ method: 'advance', target, terms }, ({ attempts }, address, scope) =>
+      attempts.advance(address, { target, to, requestedBy }, scope),
+    );
   }
 
   /** Runs work that is not counted as a call, within the client's timeout. */

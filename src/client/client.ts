@@ -12,6 +12,7 @@ import { closedError, StartupWarning } from './errors.js';
 import { Emitter, type SeqClientEventName, type SeqClientEvents } from './events.js';
 import { ClientStats, type SeqClientMetrics } from './metrics.js';
 import {
+  type AdvanceOptions,
   type CallOptions,
   checkStabilityQueries,
   type ClientConfig,
@@ -50,6 +51,7 @@ export type { Given, MonotonicityViolation } from './order-checker.js';
 export type { SeqClientEventName, SeqClientEvents } from './events.js';
 export type { CallMethod, SeqClientMetrics } from './metrics.js';
 export type {
+  AdvanceOptions,
   CallOptions,
   ClientTls,
   FollowOptions,
@@ -270,7 +272,7 @@ export class SeqClient {
    * Advances the uid's counter to at least `to` and returns its value; the next number will be larger. The call is
    * idempotent. Rejects with INVALID_ARGUMENT if `to` is outside [1, 2^63-1] or more than 2^40 above the counter.
    */
-  async advance(uid: UidLike, to: bigint, options?: CallOptions): Promise<bigint> {
+  async advance(uid: UidLike, to: bigint, options?: AdvanceOptions): Promise<bigint> {
     return this.#calls.advance(parseUid(uid), parseSeq(to), options);
   }
 

@@ -3,7 +3,7 @@ import { parseCount, parseSeq } from '../model/ids.js';
 import { BATCH_ITEMS_MAX, RANGE_COUNT_MAX } from '../model/operation.js';
 import type { Calls } from './calls.js';
 import {
-  type CallOptions,
+  type AdvanceOptions,
   type FollowOptions,
   parseReservationId,
   parseSettleOptions,
@@ -40,7 +40,7 @@ export interface Counter {
   /** Returns the last allocated number. For a key it is always an upper bound, because keys may share a counter. */
   current(options?: UidCallOptions): Promise<CurrentSeq>;
   /** Advances the counter to at least `to`, by at most 2^40, and returns its value. Idempotent. */
-  advance(to: bigint, options?: CallOptions): Promise<bigint>;
+  advance(to: bigint, options?: AdvanceOptions): Promise<bigint>;
 
   /**
    * Allocates a number, lets `store` commit a record under it, and returns the number. No reader misses that record.
@@ -123,7 +123,7 @@ export class CounterHandle implements Counter {
     return this.#host.calls.one(this.#target, CURRENT, options);
   }
 
-  async advance(to: bigint, options?: CallOptions): Promise<bigint> {
+  async advance(to: bigint, options?: AdvanceOptions): Promise<bigint> {
     return this.#host.calls.advance(this.#target, parseSeq(to), options);
   }
 

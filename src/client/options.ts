@@ -76,6 +76,11 @@ export interface CallOptions {
   readonly strict?: boolean;
 }
 
+export interface AdvanceOptions extends CallOptions {
+  /** On whose behalf you ask. The audit line of a large advance shows its first 200 characters beside your own identity. */
+  readonly requestedBy?: string | undefined;
+}
+
 export interface UidCallOptions extends CallOptions {
   /**
    * The highest number that the caller has seen for the uid, for example in its database. The call either returns a
@@ -218,6 +223,14 @@ export function parseCallOptions(options: UidCallOptions, defaults: Pick<CallTer
     strict: parseBoolean(strict ?? defaults.strict, 'strict'),
     floor: floor === undefined ? undefined : parseFloor(floor),
   };
+}
+
+/** Separates `requestedBy` from the options that every call has. Throws INVALID_ARGUMENT unless it is text. */
+export function splitAdvanceOptions(options: AdvanceOptions | undefined): [requestedBy: string | undefined, others: CallOptions | undefined] {
+  if (typeof options !== 'object' || options === null || !('requestedBy' in options)) return [undefined, options];
+  const { requestedBy, ...others } = options;
+  if (requestedBy !== undefined && typeof requestedBy !== 'string') throw invalid(`requestedBy must be a string, got ${show(requestedBy)}`);
+  return [requestedBy, others];
 }
 
 /** Does what parseCallOptions() does, and also accepts a floor. */

@@ -87,7 +87,9 @@ async function startAlloc(
   { transport }: NodeSecurity,
   telemetry?: AllocTelemetry,
 ): Promise<Running & { readonly server: AllocServer }> {
-  const logEvent = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
+  const logAlloc = eventLogger<AllocEvent>(context.log.component('alloc'), ALLOC_LEVELS);
+  const logAudit = eventLogger<AllocEvent>(context.log.component('audit'));
+  const logEvent = (event: AllocEvent): void => (event.type === 'largeAdvance' ? logAudit(event) : logAlloc(event));
   const alarms = new ActiveAlarms();
   const observers = [logEvent, allocAlarms(alarms, context.clock), ...(telemetry === undefined ? [] : [telemetry.observe])];
   const server = await AllocServer.start({

@@ -276,6 +276,10 @@ export const ALLOC_EVENT_DOCS: DocsOf<AllocEvent> = {
   },
   sectionsSealed: { when: 'Sections were sealed. No more numbers are handed out in their current epochs.', fields: ['sectionCount'] },
   sectionsReleased: { when: 'Sections were released, to their successors if they have any.', fields: ['releasedCount', 'refusedCount'] },
+  largeAdvance: {
+    when: 'An advance skipped over a million numbers. The line has the component `audit`.',
+    fields: ['counter', 'who', 'requestedBy', 'before', 'after', 'leftOutCount'],
+  },
   drainFailed: { when: 'The AllocSvr could not notify the stores that it is draining.', fields: ['error'] },
   releaseFailed: { when: 'Sections could not be released. The AllocSvr retries.', fields: ['error', 'leftOutCount'] },
   fatal: { when: 'This incarnation cannot continue safely. The process exits.', fields: ['error'] },

@@ -1,7 +1,7 @@
 import { unreachable } from '../base/assert.js';
 import type { Instant } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
-import type { CallOptions, Counter, SeqClient } from '../client/client.js';
+import type { AdvanceOptions, CallOptions, Counter, SeqClient } from '../client/client.js';
 import type { Target } from '../client/routing/table.js';
 import type { Cost, ManyType, Operation, OperationOf, OperationType, Results } from '../model/operation.js';
 import type { RoutingTable } from '../model/routing.js';
@@ -52,11 +52,11 @@ export type Answer<Type extends OperationType> = {
   stable: Awaited<ReturnType<Counter['stability']>>;
 }[Type];
 
-/** Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. */
+/** Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. Only an advance may have `requestedBy`. */
 export function serve<Type extends OperationType>(
   { local, client }: Backend,
   operation: OperationOf<Type, Target>,
-  options: CallOptions,
+  options: AdvanceOptions,
 ): Answer<Type> | Promise<Answer<Type>> {
   const result = options.strict === true ? undefined : local?.tryServe(operation);
   return (result as Answer<Type> | undefined) ?? forward(client, operation, options);

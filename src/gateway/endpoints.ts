@@ -147,7 +147,7 @@ export const ENDPOINTS: readonly Endpoint[] = [
     queryFields: NO_FIELDS,
     bodyFields: { keys: fields.keysField, strict: fields.strictField },
     responseSchema: 'KeySequenceList',
-    example: { path: {}, body: { keys: ['orders', 'invoices'] }, answer: { items: ['orders', 'invoices'].map((key) => ({ key, seq: '1' })) } },
+    example: { path: {}, body: { keys: ['orders', 'refunds'] }, answer: { items: ['orders', 'refunds'].map((key) => ({ key, seq: '1' })) } },
     run: async ({ keys, strict }, call) => {
       call.charge(costOf({ type: 'next' }, keys.length));
       const items = await call.backend().client.nextManyKeys(keys, optionsOf(strict, call));
@@ -233,7 +233,7 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
       call.charge(costOf(operation));
       const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
       const answer = await polled(call, { options, waitMs: values['waitMs'] }, (others, waitMs) =>
-        serve<Type>(backend, { ...operation, waitMs }, others),
+        serve<Type>(backend, { ...operation, waitMs }, type === 'advance' ? { ...others, requestedBy: call.caller } : others),
       );
       return { ...named(name), ...spec.bodyOf(answer, operation) };
     },
@@ -306,6 +306,8 @@ export interface GatewayCall {
   readonly backend: () => Backend;
   /** Throws UNAVAILABLE while the node is starting or draining. */
   readonly requireReady: () => void;
+  /** The caller's authenticated name, or its address. */
+  readonly caller: string;
   /** Charges the caller's quota. Throws RESOURCE_EXHAUSTED, or UNAVAILABLE while the node starts. */
   readonly charge: (cost: Cost) => void;
   /** Returns the remaining time and the request's abort signal. Throws TIMEOUT if no time remains. */

@@ -181,6 +181,7 @@ export class HttpGateway implements Gateway {
       {
         backend: () => this.#requireBackend(),
         requireReady: () => this.#requireReady(),
+        caller: quotaKey,
         charge: (cost) => this.#requireBackend().charge(quotaKey, cost),
         limits: () => this.#limitsOf(httpRequest, timeoutMs),
         longPoll: (wait) => this.#longPoll(httpRequest, quotaKey, wait),

@@ -249,7 +249,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     address: 'text',
     epoch: 'uint64',
     routingVersion: VERSION,
-    'leader?': { section: SECTION, 'owner?': ALLOC, heldBackBy: 'text' },
+    'leader?': { section: SECTION, hasOwnCeiling: 'boolean', jump: 'uint64?', 'owner?': ALLOC, heldBackBy: 'text' },
     leaderError: 'text',
   },
   KeyRouteExplanation: {
@@ -261,7 +261,7 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     address: 'text',
     epoch: 'uint64',
     routingVersion: VERSION,
-    'leader?': { section: KEY_SECTION, 'owner?': ALLOC, heldBackBy: 'text' },
+    'leader?': { section: KEY_SECTION, hasOwnCeiling: 'boolean', jump: 'uint64?', 'owner?': ALLOC, heldBackBy: 'text' },
     leaderError: 'text',
   },
   KeySlots: {

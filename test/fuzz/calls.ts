@@ -51,7 +51,7 @@ export class Call {
     this.request = request;
     if (definition.responseStream) this.#stream(handle, request, answer);
     else
-      handle({ request, getDeadline: () => deadline, cancelled: false }, (error, value) => {
+      handle({ request, getDeadline: () => deadline, getPeer: () => '10.0.0.1:1', getAuthContext: () => ({}), cancelled: false }, (error, value) => {
         mustHold(this.answered === 'pending', 'a call is answered once');
         this.answered = error === null ? { answer: answer(value), request } : { refused: `${error.code} ${error.details}` };
       });

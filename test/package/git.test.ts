@@ -47,7 +47,7 @@ describe('a fresh clone', function () {
 
   it('serves keys and the console after npm start', async () => {
     const { httpAddress, text } = await startCluster(clone, { stores: 1, allocs: 1 }, ['npm', 'start', '--']);
-    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"key":"invoice-2026"}' };
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"key":"order-2026"}' };
     expect(await (await fetch(`http://${httpAddress}/v1/keys:next`, request)).json()).to.include({ seq: '1' });
     expect(await (await fetch(/console: (\S+)/.exec(text)![1]!)).text()).to.include('<title>');
   });

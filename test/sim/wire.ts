@@ -213,6 +213,8 @@ export class SimChannel implements Channel {
       const call = {
         request: definition.requestDeserialize(bytes),
         metadata: server.read(metadata),
+        getAuthContext: () => ({}),
+        getPeer: () => 'a simulated caller',
         getDeadline: () => new Date(serving.clock.wallMs() + leftMs),
         get cancelled() {
           return caller.isOver();

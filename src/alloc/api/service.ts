@@ -21,11 +21,11 @@ import {
 } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type * as common from '../../rpc/gen/seqsvr/v1/common.js';
 import { type GetRouteRequest, type GetRouteResponse, RouteServiceService } from '../../rpc/gen/seqsvr/v1/seq.js';
-import type { Handlers, Service } from '../../rpc/server/service.js';
+import type { CallContext, Handlers, Service } from '../../rpc/server/service.js';
 import { largestSections } from '../counters/section-stats.js';
 import { handoffService } from '../handoff/service.js';
 import { type AllocNode, starting } from '../node.js';
-import type { Confirmed, LocatedOperation, WaitContext } from '../types.js';
+import type { AdvanceOrigin, Confirmed, LocatedOperation, WaitContext } from '../types.js';
 import {
   areValid,
   type BatchRequest,
@@ -57,6 +57,8 @@ import { Watchers, WatchStream } from './watch.js';
 
 /** This limit is documented in admin.proto. */
 const SECTIONS_SHOWN_MAX = 100;
+/** This limit is documented in seq.proto. */
+const REQUESTED_BY_MAX = 200;
 /** The longest that a call waits for a table version that its caller reports. A false report delays only that call. */
 const TABLE_WAIT_MAX_MS = 100;
 /** Time budget for frames in one turn. Later frames wait for the next turn, in which callers are served round-robin. */
@@ -259,8 +261,9 @@ export class AllocService {
     this.#streams.add(exchange);
   }
 
-  #serve(type: OperationType, request: UnaryRequest, context: WaitContext): object | Promise<object> {
-    const operation = decodeOperation(type, request, this.#node);
+  #serve(type: OperationType, request: UnaryRequest, context: CallContext): object | Promise<object> {
+    const decoded = decodeOperation(type, request, this.#node);
+    const operation = type === 'advance' ? { ...decoded, counter: { ...decoded.counter, origin: originOf(request, context) } } : decoded;
     const operations = () => [operation];
     const serve = () => this.#confirmIfStrict(request, operations, context, (confirmed) => this.#node.serve(operation, context, confirmed));
     const wait = this.#watchers.longPoll([operation], context);
@@ -366,6 +369,12 @@ export class AllocService {
   #routingUpdateFor(version: common.Version | undefined): RoutingUpdate {
     return routingUpdateFor(this.#node.routing, callerVersionFromWire(version)) ?? NO_ROUTING_UPDATE;
   }
+}
+
+function originOf(request: UnaryRequest, { caller = '' }: CallContext): AdvanceOrigin {
+  const name = nameOf(request);
+  const requestedBy = ('requestedBy' in request ? request.requestedBy : undefined) ?? '';
+  return { counter: `${typeof name === 'string' ? 'key' : 'uid'} ${name}`, who: caller, requestedBy: requestedBy.slice(0, REQUESTED_BY_MAX) };
 }
 
 /** Maps a value that may be a promise. An immediate value stays synchronous. */

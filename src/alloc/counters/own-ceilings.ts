@@ -8,7 +8,9 @@ import { max, min, Preallocator } from './preallocator.js';
 interface FarCounter {
   /** The committed own ceiling, or 0 if there is none yet. */
   ceiling: Seq;
-  readonly prealloc: Preallocator;
+  prealloc: Preallocator;
+  /** False until its first move. That may be one long jump, as in an import, so the rate counts from there. */
+  hasMoved: boolean;
 }
 
 /** A call that waits for a raise. */
@@ -78,8 +80,10 @@ export class OwnCeilings {
   moved(slot: Slot, seq: bigint, skipped: bigint): boolean {
     const known = this.#far.get(slot);
     if (known === undefined && seq < this.#line) return false;
-    if (skipped > 0n) known?.prealloc.excludeAdvance(skipped);
     const far = known ?? this.#add(slot);
+    if (!far.hasMoved) far.prealloc = this.#newPreallocator(slot);
+    else if (skipped > 0n) far.prealloc.excludeAdvance(skipped);
+    far.hasMoved = true;
     if (this.#far.size > 2 * this.#countMax) this.#forgetOrdinary();
     return this.#isDue(far, seq);
   }
@@ -131,7 +135,7 @@ export class OwnCeilings {
   }
 
   #add(slot: Slot): FarCounter {
-    const far = { ceiling: NO_SEQ, prealloc: this.#newPreallocator(slot) };
+    const far = { ceiling: NO_SEQ, prealloc: this.#newPreallocator(slot), hasMoved: false };
     this.#far.set(slot, far);
     return far;
   }
@@ -142,7 +146,9 @@ export class OwnCeilings {
   }
 
   #isDue({ ceiling, prealloc }: FarCounter, seq: bigint): boolean {
-    return max(this.#cap, ceiling) - seq <= prealloc.lowWater;
+    // Up to the cap, a counter without an own ceiling is content with the whole shared window.
+    const end = ceiling === NO_SEQ && seq <= this.#cap ? this.#counters.maxSeq : ceiling;
+    return max(this.#cap, end) - seq <= prealloc.lowWater;
   }
 
   /** Forgets the counters that the line has passed. If there are too many, the line first passes all but the highest. */

@@ -30,11 +30,12 @@ import {
 } from '../connection.js';
 import { fetchTable, withPool } from '../inspect.js';
 import { type Column, type Output, print, rangeText, renderTable } from '../output.js';
-import { allocRow, type AllocRow, allSectionsOf, sectionRow, type SectionRow, uidsText } from '../placement-rows.js';
+import { allocRow, type AllocRow, allSectionsOf, ceilingIn, sectionRow, type SectionRow, uidsText } from '../placement-rows.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../session.js';
 import { StoreFinder } from '../store-finder.js';
 import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
+import { connect, counterOf } from './seq.js';
 
 /** How long `route explain` waits for the leader. The routing table alone provides most of the answer. */
 const LEADER_LIMIT_MS = 2_000;
@@ -130,8 +131,11 @@ async function routeShow(args: ConnectionArgs, output: Output): Promise<number> 
 
 /** The details that only the leader can add to the routing table. */
 export interface LeaderDetails {
-  /** The uid's section, with its window. */
+  /** The counter's section. Its `maxSeq` is the ceiling of this counter, which a crash would lift it to. */
   readonly section: SectionRow;
+  readonly hasOwnCeiling: boolean;
+  /** How many numbers a crash of the owner would skip now. Absent if the owner did not tell the current number. */
+  readonly jump?: bigint | undefined;
   /** The leader's view of the owner. `undefined` if the section is unassigned. */
   readonly owner: AllocRow | undefined;
   /** Why the arbiter is blocked. Empty if it is not. */
@@ -163,6 +167,13 @@ export interface KeyExplanation extends Omit<Explanation, 'uid' | 'firstUid' | '
   readonly keySlot: number;
 }
 
+interface ExplainedCounter extends Pick<Explanation, 'section' | 'slot'> {
+  readonly current: bigint | undefined;
+}
+
+/** How long `route explain` waits for the owner's current number. */
+const OWNER_LIMIT_MS = 1_000;
+
 type CounterArgs = ReturnType<typeof parseCounterArgs>;
 
 /**
@@ -175,15 +186,28 @@ async function routeExplain(args: CounterArgs, streams: Streams): Promise<number
     const { endpoints, timeoutMs } = args;
     const leftMs = budgetOf(timeoutMs, systemClock);
     const table = await fetchTable(endpoints, { pool, clock: systemClock, timeoutMs });
-    const finder = new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
+    const newFinder = () => new StoreFinder({ endpoints, pool, clock: systemClock, timeoutMs: Math.min(leftMs(), LEADER_LIMIT_MS) });
     const isHere = counter.key === undefined ? contains(table.geometry, counter.uid) : servedKeySlotsOf(table) !== undefined;
-    if (!isHere) await rejectOtherSet(finder, counter, table);
+    if (!isHere) await rejectOtherSet(newFinder(), counter, table);
     const route = counter.key === undefined ? explainFromTable(table, counter.uid) : explainKey(table, counter.key);
-    const explanation = { ...route, ...(await fetchLeaderDetails(finder, route.section, table)) };
+    // Read the counter BEFORE its ceiling, so that it cannot be above it.
+    const current = route.alloc === '' ? undefined : await fetchCurrent({ ...args, timeoutMs: Math.min(leftMs(), OWNER_LIMIT_MS) });
+    const explanation = { ...route, ...(await fetchLeaderDetails(newFinder(), { ...route, current }, table)) };
     const kind = counter.key === undefined ? 'RouteExplanation' : 'KeyRouteExplanation';
     print(streams.output, args.output, { kind, body: explanation, table: explainText(explanation) });
     return EXIT.ok;
   });
+}
+
+/** Returns `undefined` if the owner does not answer or the caller may not ask it. */
+async function fetchCurrent(args: CounterArgs): Promise<bigint | undefined> {
+  try {
+    await using client = await connect(args);
+    return (await counterOf(client, args.counter).current()).seq;
+  } catch (error) {
+    if (!SeqError.is(error)) throw error;
+    return undefined;
+  }
 }
 
 /** Returns the part of the explanation that needs only the routing table. */
@@ -228,10 +252,11 @@ export function explainText(explanation: Explanation | KeyExplanation): string {
   return `${lines.join('\n')}\n`;
 }
 
-function leaderLines({ section, owner, heldBackBy }: LeaderDetails, { alloc }: Pick<Explanation, 'alloc'>): string[] {
+function leaderLines({ section, hasOwnCeiling, jump, owner, heldBackBy }: LeaderDetails, { alloc }: Pick<Explanation, 'alloc'>): string[] {
   const { base, maxSeq, headroom, next } = section;
   const lines = [
     `its numbers of this epoch lie above ${base}; up to ${maxSeq} may be handed out before the next raise, ${headroom} are left after that`,
+    `a crash now would make it continue above ${maxSeq}, ${hasOwnCeiling ? 'its own ceiling' : 'the ceiling of its section'}: ${jump === undefined ? 'its owner did not tell how far that is' : `a jump of ${jump}`}`,
   ];
   if (section.alloc !== alloc) {
     lines.push(`the leader has a newer table: ${section.alloc === '' ? 'nobody' : section.alloc} owns the section, in epoch ${section.epoch}`);
@@ -248,27 +273,29 @@ function leaderLines({ section, owner, heldBackBy }: LeaderDetails, { alloc }: P
 
 async function fetchLeaderDetails(
   finder: StoreFinder,
-  section: number,
+  counter: ExplainedCounter,
   { geometry }: RoutingTable,
 ): Promise<Pick<Explanation, 'leader' | 'leaderError'>> {
   try {
     const sections = await fetchSections(finder);
-    return { leader: leaderDetails(section, { sections, arbiter: await fetchArbiter(finder), geometry }), leaderError: '' };
+    return { leader: leaderDetails(counter, { sections, arbiter: await fetchArbiter(finder), geometry }), leaderError: '' };
   } catch (error) {
     if (!SeqError.is(error)) throw error;
     return { leader: undefined, leaderError: messageOf(error) };
   }
 }
 
-function leaderDetails(
-  id: number,
+export function leaderDetails(
+  { section: id, slot, current }: ExplainedCounter,
   { sections, arbiter, geometry }: { sections: ListSectionsResponse; arbiter: GetArbiterResponse; geometry: RoutingTable['geometry'] },
 ): LeaderDetails {
   const range = allSectionsOf(sections).find(({ firstSection, sectionCount }) => firstSection <= id && id < firstSection + sectionCount);
   if (range === undefined) throw new SeqError('PROTOCOL', `a list of sections without section ${id}`);
-  const section = sectionRow({ ...range, firstSection: id, sectionCount: 1 }, geometry);
+  const [base, maxSeq] = [range.ceilings?.sharedBase ?? range.base, ceilingIn(range, slot)];
+  const section = sectionRow({ ...range, base, maxSeq, firstSection: id, sectionCount: 1 }, geometry);
+  const crash = { hasOwnCeiling: maxSeq > ceilingIn(range, undefined), jump: current === undefined ? undefined : maxSeq - current };
   const owner = arbiter.allocs.find((alloc) => alloc.id === range.allocId);
-  return { section, owner: owner === undefined ? undefined : allocRow(owner), heldBackBy: arbiter.heldBackBy };
+  return { section, ...crash, owner: owner === undefined ? undefined : allocRow(owner), heldBackBy: arbiter.heldBackBy };
 }
 
 /** Throws an error that names the counter's set. It returns if no other set has it, and the lookup then fails. */

@@ -63,7 +63,7 @@ function addNext(group: Argv<ConnectionFlags>, { output }: Streams, choose: Choo
         .option('floor', FLOOR)
         .option('count', { alias: 'n', type: 'string', describe: 'How many consecutive numbers to allocate', requiresArg: true })
         .example('$0 seq next 42', 'Allocate one number')
-        .example('$0 seq next --key invoice-2026', 'Allocate one number for a key')
+        .example('$0 seq next --key order-2026', 'Allocate one number for a key')
         .example('$0 seq next 42 -n 100 -o json', 'Allocate 100 numbers and print "first" and "last" as JSON'),
     (args) => choose(async () => seqNext({ ...withFloor(args), count: args.count }, output)),
   );
@@ -106,7 +106,7 @@ function addAdvance(group: Argv<ConnectionFlags>, { output }: Streams, choose: C
       asLeaf(leaf)
         .positional('uid', UID)
         .option('to', { type: 'string', demandOption: true, requiresArg: true, describe: 'New value, at most 2^40 above the current one' })
-        .example('$0 seq advance --key invoice-2026 --to 5000', 'Make the next number of a key at least 5001'),
+        .example('$0 seq advance --key order-2026 --to 5000', 'Make the next number of a key at least 5001'),
     (args) => choose(async () => seqAdvance({ ...parseCounterArgs(args), to: parseSeqText('--to', args.to) }, output)),
   );
 }

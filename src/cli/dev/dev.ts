@@ -394,7 +394,7 @@ function readyText(state: {
     '',
     'try, in another terminal:',
     `  ${seqctl} seq next 42`,
-    `  ${seqctl} seq next --key invoice-2026`,
+    `  ${seqctl} seq next --key order-2026`,
     `  ${seqctl} cluster status`,
     `  curl -X POST http://127.0.0.1:${state.httpPort}/v1/uids/42:next`,
     `  redis-cli -p ${state.ports[REDIS]} INCR orders`,

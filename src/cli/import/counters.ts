@@ -36,9 +36,15 @@ export class SourceCounters {
   /** The hash table: one-based positions in the arrays, or 0 if free. It is at most half full, to keep probes short. */
   #buckets = new Uint32Array(2 * CAPACITY_MIN);
   #size = 0;
+  #highest = 0n;
 
   get size(): number {
     return this.#size;
+  }
+
+  /** The largest number of any counter, or 0. */
+  get highest(): bigint {
+    return this.#highest;
   }
 
   add({ uid, key, seq, row }: SourceCounter): void {
@@ -68,6 +74,7 @@ export class SourceCounters {
   #set(at: number, seq: bigint, row: number): void {
     this.#seqs[at] = seq;
     this.#rows[at] = row;
+    if (seq > this.#highest) this.#highest = seq;
   }
 
   /** Returns the bucket that holds the uid or key, or the free bucket in which to insert it. */

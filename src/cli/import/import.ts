@@ -15,6 +15,7 @@ import { type Pair, type SourceCounter, SourceCounters } from './counters.js';
 import { readFileChunks, readCommandOutput } from './input.js';
 import { redisName } from './redis-options.js';
 import type { RedisSource } from './redis.js';
+import { forecastOf, type SetSurvey, surveyImport } from './survey.js';
 import type { KeyOrigin } from './tables.js';
 
 /** The maximum calls in flight. */
@@ -62,20 +63,27 @@ export interface ImportArgs extends ConnectionArgs {
 export async function importCounters(args: ImportArgs, voices: Streams): Promise<number> {
   const { source, mode, margin } = args;
   const kind = args.keys === undefined ? 'uid' : 'key';
-  if (mode === 'apply') {
-    const consequence = `this advances the counters of all ${kind}s in ${nameOf(args)}, forward only: it cannot be undone`;
-    await confirm({ consequence, word: `import`, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
-  }
+  const consequence = `this advances the counters of all ${kind}s in ${nameOf(args)}, forward only: it cannot be undone`;
+  const ask = () => confirm({ consequence, word: `import`, isConfirmed: args.isConfirmed, flag: '--yes' }, voices);
+  // The question follows the forecast, unless nobody could answer it then.
+  const asksFirst = !voices.terminal.isInteractive || (source.type === 'files' && source.files.includes('-'));
+  if (mode === 'apply' && asksFirst) await ask();
   await using client = await connect(args);
   const state = new ImportState(kind, (warning) => voices.output.talk(`warning: ${warning}`));
-  const stop = voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress)) : () => undefined;
+  const showProgress = () =>
+    voices.terminal.isWatched ? every(systemClock, PROGRESS_EVERY_MS, () => voices.output.talk(state.progress)) : undefined;
+  let stop = showProgress();
   try {
     const tables = await tablesOf(args, state);
     await readAll(tables, state);
     if (mode !== 'shadow') await inBatches(state, 'checked', (counter) => check(client, counter, { margin, tables }));
+    const surveys = mode === 'shadow' ? [] : await forecast(state.counters, args, voices);
     if (mode === 'apply') {
+      stop?.();
+      if (!asksFirst) await ask();
+      stop = showProgress();
       state.begin('advanced');
-      await recordImport({ client, counters: state.counters, margin }, args, voices);
+      await recordImport({ client, surveys }, args, voices);
       await inBatches(state, 'advanced', async (counter) => state.highest(await advanceTo(counterOf(client, counter), counter.seq + margin)));
       // The source may have issued more numbers in the meantime.
       if (source.type !== 'files') await readAll(tables, state);
@@ -86,7 +94,7 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
       ? error.with({ message: `${error.message} (${state.progress}; run it again: counters that were advanced keep their values)` })
       : error;
   } finally {
-    stop();
+    stop?.();
     // A restore estimates its bump from allocation rates, which do not include imports.
     if (state.hasAdvanced)
       voices.output.talk(
@@ -96,6 +104,13 @@ export async function importCounters(args: ImportArgs, voices: Streams): Promise
   const body = { source: nameOf(args), mode, margin, ...state.result(mode) };
   print(voices.output, args.output, { kind: 'Import', body, table: summaryText(body) });
   return body.behindCount === 0 ? EXIT.ok : EXIT.failed;
+}
+
+/** Says how far a crash could lift other counters after the import, and returns the surveys that show it. */
+async function forecast(counters: SourceCounters, args: ImportArgs, { output }: Streams): Promise<(SetSurvey | SeqError)[]> {
+  const surveys = await surveyImport({ counters, margin: args.margin }, args);
+  for (const line of forecastOf(surveys, counters.highest + args.margin)) output.talk(line);
+  return surveys;
 }
 
 /** The two columns that were read from one table. */
@@ -181,7 +196,7 @@ class ImportState {
   }
 
   result(mode: ImportArgs['mode']) {
-    if (mode !== 'apply') for (const { seq } of this.counters) this.highest(seq);
+    if (mode !== 'apply') this.highest(this.counters.highest);
     const compared = { behindCount: this.#behindCount, behind: this.#behind, leastAhead: this.#leastAhead };
     const { size } = this.counters;
     const [first] = this.counters;

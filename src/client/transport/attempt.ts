@@ -119,20 +119,24 @@ export class Attempts {
   }
 
   /** Advances the counter to at least `to` and returns its value. */
-  async advance(address: string, { target, to }: { readonly target: Target; readonly to: bigint }, scope: AttemptScope): Promise<bigint> {
+  async advance(
+    address: string,
+    { target, ...args }: { readonly target: Target; readonly to: bigint; readonly requestedBy?: string | undefined },
+    scope: AttemptScope,
+  ): Promise<bigint> {
     if (scope.stopError !== undefined) throw scope.stopError.with({ definite: true });
     const [idLow, idHigh] = [idLowOf(this.#cache, target), idHighOf(this.#cache, target)];
     const key = typeof target === 'string' ? target : undefined;
     return this.#callUnary(address, async () => {
       const reply = await this.#callPatiently(scope.attempt(), (options) =>
         typeof target === 'string'
-          ? this.#pool.to(address).call(SeqService.advanceKey, { key: target, to, ...this.#versions(false) }, options)
-          : this.#pool.to(address).call(SeqService.advance, { uid: target, to, ...this.#versions(false) }, options),
+          ? this.#pool.to(address).call(SeqService.advanceKey, { key: target, ...args, ...this.#versions(false) }, options)
+          : this.#pool.to(address).call(SeqService.advance, { uid: target, ...args, ...this.#versions(false) }, options),
       );
       const refusal = this.#validator.checkReply(address, reply);
       if (refusal !== undefined) throw refusal;
       const seq = seqFromWire(reply.seq);
-      if (seq < to) throw protocolError(`the counter is at ${seq} after advancing to ${to}`);
+      if (seq < args.to) throw protocolError(`the counter is at ${seq} after advancing to ${args.to}`);
       const [low, high] = [lowOf(seq), highOf(seq)];
       const request = { idLow, idHigh, key, floorLow: 0, floorHigh: 0, count: 0, isExact: true, returnedBefore: 0 };
       const error = this.#validator.validate({ ...request, low, high, lastLow: low, lastHigh: high, epoch: Number(reply.epoch) });

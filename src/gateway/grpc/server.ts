@@ -174,7 +174,8 @@ export class GrpcGateway implements Gateway {
     const admitted = operations.map((operation) => this.#admit(operation, quotaKey));
     await this.#longPoll(admitted, context);
     const timeoutMs = Math.max(1, Math.floor((deadlineMs - clock.nowMs()) * TIMEOUT_SHARE));
-    return Promise.all(admitted.map((operation) => relay(client, operation, { timeoutMs, strict })));
+    const options = { timeoutMs, strict, ...('to' in request && { requestedBy: context.caller }) };
+    return Promise.all(admitted.map((operation) => relay(client, operation, options)));
   }
 
   /** Waits until one `stable` operation has news or fails, the time is up, the caller leaves or the gateway stops. */

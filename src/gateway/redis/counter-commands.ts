@@ -87,7 +87,8 @@ function callOf<Type extends OperationType>(
   const backend = session.admit(operation.type, costOf(checked(operation)));
   // `strict: false` would override a gateway that is configured to be strict.
   const options = strict ? { ...session.host.callOptions, strict } : session.host.callOptions;
-  return { targets: [operation.counter], run: async () => encode(await serve(backend, operation, options)) };
+  const named = operation.type === 'advance' ? { ...options, requestedBy: session.caller } : options;
+  return { targets: [operation.counter], run: async () => encode(await serve(backend, operation, named)) };
 }
 
 /** Reads the options after the name of a counter. */

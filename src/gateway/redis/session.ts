@@ -106,6 +106,11 @@ export class Session {
     this.#caller = undefined;
   }
 
+  /** The authenticated name or the address of the caller that admit() last let in. */
+  get caller(): string | undefined {
+    return this.#caller?.quotaKey;
+  }
+
   /** Authorizes and charges a command. Throws UNAUTHENTICATED, PERMISSION_DENIED, UNAVAILABLE or RESOURCE_EXHAUSTED. */
   admit(type: OperationType, cost: Cost): Backend {
     const { authenticator, backend } = this.host;

@@ -14,7 +14,8 @@ import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { Tracing } from '../../base/tracing.js';
 import type { Version } from '../../model/version.js';
-import { quotaKeyOf } from '../auth/authenticator.js';
+import { nameOf } from '../auth/access.js';
+import { type CallerContext, quotaKeyOf } from '../auth/authenticator.js';
 import { type OwnName, requireTarget, targetClusterOf } from '../misdirected.js';
 import { errorToWire } from '../status.js';
 
@@ -33,6 +34,8 @@ export interface CallContext {
   readonly quotaKey?: string | undefined;
   /** The id of the cluster that the call is intended for, if it names one. */
   readonly cluster?: string | undefined;
+  /** The caller's authenticated name, if any, and its address. */
+  readonly caller?: string;
 }
 
 /** The parts of a unary call that handlers use. */
@@ -178,6 +181,11 @@ class UnaryContext implements CallContext {
 
   get cluster(): string | undefined {
     return targetClusterOf(this.#call.metadata);
+  }
+
+  get caller(): string {
+    const { principal }: CallerContext = this.#call.getAuthContext();
+    return principal === undefined ? this.#call.getPeer() : `${nameOf(principal)} at ${this.#call.getPeer()}`;
   }
 
   isCancelled(): boolean {

@@ -156,7 +156,7 @@ class PlacementHandlers {
   async sections({ allocId, firstSection }: wire.ListSectionsRequest): Promise<wire.ListSectionsResponse> {
     await this.#parts.node.confirmLeadership();
     const { state } = this.#parts.node;
-    const { version, geometry, keySlots } = this.#cluster;
+    const { version, geometry, keySlots, raiseBy } = this.#cluster;
     if (allocId !== '' && state.alloc(parseAllocId(allocId)) === undefined) throw invalid(`there is no AllocSvr ${show(allocId)}`);
     // Key sections are listed apart, because the seqctl of release 0.1.0 would show them as uids.
     const firstKeySection = sectionCountOf(geometry);
@@ -169,7 +169,7 @@ class PlacementHandlers {
       slotsPerSection: keySlots.slotsPerSection,
       isRetired: keySlots.isRetired === true,
     };
-    return { version: versionToWire(version), geometry, sections, ...optional('keys', keys) };
+    return { version: versionToWire(version), geometry, sections, raiseBy, ...optional('keys', keys) };
   }
 
   async move({ firstSection, sectionCount, toAllocId, isDryRun, reason }: wire.MoveSectionsRequest): Promise<wire.MoveSectionsResponse> {

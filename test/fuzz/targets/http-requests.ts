@@ -167,6 +167,7 @@ async function outcomeOfRequest(
     const call = {
       backend: () => backend,
       longPoll: <Result>(wait: (signal: AbortSignal) => Promise<Result>) => wait(new AbortController().signal),
+      caller: 'fuzzer',
       requireReady: () => undefined,
       charge: (cost: Cost) => backend.charge('a', cost),
       limits: () => ({ timeoutMs, signal: new AbortController().signal }),

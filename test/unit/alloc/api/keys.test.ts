@@ -120,6 +120,16 @@ describe('keys on an AllocSvr', () => {
     });
   });
 
+  it('leave an audit line with the caller for a large advance, and none for a small or repeated one', async () => {
+    await start();
+    fixture.enableKeys();
+    for (const to of [1_000_000n, 5_000_000n, 5_000_000n])
+      await Promise.all([fixture.call('advanceKey', { key: 'a', to, requestedBy: 'x'.repeat(300) }), fixture.clock.elapse(10)]);
+    const lines = fixture.events.filter((event) => event.type === 'largeAdvance');
+    expect(lines).to.have.length(1);
+    expect(lines[0]).to.include({ counter: 'key a', who: '10.0.0.1:4711', requestedBy: 'x'.repeat(200), before: 1_000_000n, after: 5_000_000n });
+  });
+
   it('count against quotas and the advance limit', async () => {
     await start({
       limits: { operationsPerSecond: 0, numbersPerSecond: 2, burstMs: 1_000 },

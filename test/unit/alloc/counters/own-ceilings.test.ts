@@ -163,6 +163,21 @@ describe('own ceilings at the owner', () => {
     expect(keys.allocator.hot.takenCount / keys.allocator.callCount).to.be.above(0.9);
   });
 
+  it('are not made for the similar keys that an import brings after a fold', () => {
+    const keys = new KeySection();
+    for (let slot = 0; slot <= CEILINGS_PER_SECTION_MAX; slot++) keys.take(slot, 900_000);
+    keys.clock.advance(1_000);
+    keys.allocator.sample();
+    keys.commit();
+    const { ceilings } = keys.committed;
+    for (let slot = 1_000; slot < 2_000; slot++) {
+      keys.take(slot, 899_999);
+      keys.commit();
+    }
+    expect(keys.committed.ceilings).to.equal(ceilings);
+    expect(Number(keys.committed.maxSeq)).to.be.at.most(900_000 + 11 * Number(RAISE_BY));
+  });
+
   it('stay with the largest keys when more keys run ahead than the section keeps', () => {
     const keys = new KeySection();
     const values = Array.from({ length: 3 * CEILINGS_PER_SECTION_MAX }, (_, slot) => BigInt(((slot * 101) % 384) + 1) * 10n ** 9n);

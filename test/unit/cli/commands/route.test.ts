@@ -1,7 +1,8 @@
 import { expect } from 'chai';
-import { explainFromTable, explainText, type Explanation, type LeaderDetails } from '../../../../src/cli/commands/route.js';
+import { explainFromTable, explainText, type Explanation, type LeaderDetails, leaderDetails } from '../../../../src/cli/commands/route.js';
 import { parseAllocId, parseUid, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
+import { GetArbiterResponse, ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
 
 const TABLE: RoutingTable = {
   version: { generation: 7, value: 3 },
@@ -39,7 +40,8 @@ const OWNER = {
   incarnation: '',
 };
 
-function explain(uid: string, leader: LeaderDetails | undefined, leaderError = ''): string {
+function explain(uid: string, details: Omit<LeaderDetails, 'hasOwnCeiling'> | undefined, leaderError = ''): string {
+  const leader = details && { hasOwnCeiling: false, ...details };
   const explanation: Explanation = { ...explainFromTable(TABLE, parseUid(uid)), leader, leaderError };
   return explainText(explanation);
 }
@@ -55,15 +57,35 @@ describe('route explain', () => {
       address: 'a:1',
       epoch: 5n,
     });
-    expect(explain('22', { section: SECTION, owner: OWNER, heldBackBy: '' })).to.equal(
+    expect(explain('22', { section: SECTION, jump: 40n, owner: OWNER, heldBackBy: '' })).to.equal(
       [
         'uid 22 is slot 2 of section 2 (uids 20..24)',
         'alloc-1 at a:1 serves it in epoch 5, by routing version 7.3',
         'its numbers of this epoch lie above 90; up to 190 may be handed out before the next raise, 7 are left after that',
+        'a crash now would make it continue above 190, the ceiling of its section: a jump of 40',
         'alloc-1 is joined, heard 40ms ago; nobody else may serve the section for 3000ms from now',
         'no move is planned\n',
       ].join('\n'),
     );
+  });
+
+  it('measures the jump of a key to its own ceiling, and that of its neighbour to the shared one', () => {
+    const ceilings = { sharedBase: 5n, sharedMaxSeq: 100n, own: [{ slot: 1, ceiling: 9_000n }] };
+    const view = {
+      firstSection: 3,
+      sectionCount: 1,
+      allocId: '',
+      epoch: 1n,
+      base: 9_000n,
+      maxSeq: 9_000n,
+      nextAllocId: '',
+      isPinned: false,
+      ceilings,
+    };
+    const sections = { ...ListSectionsResponse.decode(new Uint8Array()), sections: [view] };
+    const known = { sections, arbiter: GetArbiterResponse.decode(new Uint8Array()), geometry: TABLE.geometry };
+    expect(leaderDetails({ section: 3, slot: 1, current: 8_000n }, known)).to.include({ hasOwnCeiling: true, jump: 1_000n });
+    expect(leaderDetails({ section: 3, slot: 2, current: 30n }, known)).to.include({ hasOwnCeiling: false, jump: 70n });
   });
 
   it('says why nobody serves a section, and what is planned', () => {

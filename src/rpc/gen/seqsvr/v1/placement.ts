@@ -184,7 +184,11 @@ export interface ListSectionsResponse {
     | KeySections
     | undefined;
   /** Where the next page begins. Absent: this is the last page, and only it lists the key sections. */
-  nextSection?: number | undefined;
+  nextSection?:
+    | number
+    | undefined;
+  /** The default size of a raise, on the last page. Absent before release 0.3.0. */
+  raiseBy?: bigint | undefined;
 }
 
 export interface SectionView {
@@ -1394,7 +1398,14 @@ export const ListSectionsRequest: MessageFns<ListSectionsRequest> = {
 };
 
 function createBaseListSectionsResponse(): ListSectionsResponse {
-  return { sections: [], version: undefined, geometry: undefined, keys: undefined, nextSection: undefined };
+  return {
+    sections: [],
+    version: undefined,
+    geometry: undefined,
+    keys: undefined,
+    nextSection: undefined,
+    raiseBy: undefined,
+  };
 }
 
 export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
@@ -1413,6 +1424,12 @@ export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
     }
     if (message.nextSection !== undefined) {
       writer.uint32(40).uint32(message.nextSection);
+    }
+    if (message.raiseBy !== undefined) {
+      if (BigInt.asUintN(64, message.raiseBy) !== message.raiseBy) {
+        throw new globalThis.Error("value provided for field message.raiseBy of type uint64 too large");
+      }
+      writer.uint32(48).uint64(message.raiseBy);
     }
     return writer;
   },
@@ -1468,6 +1485,14 @@ export const ListSectionsResponse: MessageFns<ListSectionsResponse> = {
             }
 
             message.nextSection = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.raiseBy = reader.uint64() as bigint;
             continue;
           }
         }

@@ -173,7 +173,11 @@ export interface AdvanceRequest {
     | Version
     | undefined;
   /** See NextRequest.heard_version. */
-  heardVersion?: Version | undefined;
+  heardVersion?:
+    | Version
+    | undefined;
+  /** On whose behalf the caller asks. The audit line of a large advance shows its first 200 characters, unverified. */
+  requestedBy?: string | undefined;
 }
 
 export interface AdvanceResponse {
@@ -253,7 +257,11 @@ export interface AdvanceKeyRequest {
     | Version
     | undefined;
   /** See NextRequest.heard_version. */
-  heardVersion?: Version | undefined;
+  heardVersion?:
+    | Version
+    | undefined;
+  /** See AdvanceRequest.requested_by. */
+  requestedBy?: string | undefined;
 }
 
 export interface ReserveRequest {
@@ -1406,7 +1414,7 @@ export const CurrentResponse: MessageFns<CurrentResponse> = {
 };
 
 function createBaseAdvanceRequest(): AdvanceRequest {
-  return { uid: 0n, to: 0n, routingVersion: undefined, heardVersion: undefined };
+  return { uid: 0n, to: 0n, routingVersion: undefined, heardVersion: undefined, requestedBy: undefined };
 }
 
 export const AdvanceRequest: MessageFns<AdvanceRequest> = {
@@ -1428,6 +1436,9 @@ export const AdvanceRequest: MessageFns<AdvanceRequest> = {
     }
     if (message.heardVersion !== undefined) {
       Version.encode(message.heardVersion, writer.uint32(34).fork()).join();
+    }
+    if (message.requestedBy !== undefined) {
+      writer.uint32(42).string(message.requestedBy);
     }
     return writer;
   },
@@ -1475,6 +1486,14 @@ export const AdvanceRequest: MessageFns<AdvanceRequest> = {
             }
 
             message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.requestedBy = reader.string();
             continue;
           }
         }
@@ -1880,7 +1899,7 @@ export const CurrentKeyRequest: MessageFns<CurrentKeyRequest> = {
 };
 
 function createBaseAdvanceKeyRequest(): AdvanceKeyRequest {
-  return { key: "", to: 0n, routingVersion: undefined, heardVersion: undefined };
+  return { key: "", to: 0n, routingVersion: undefined, heardVersion: undefined, requestedBy: undefined };
 }
 
 export const AdvanceKeyRequest: MessageFns<AdvanceKeyRequest> = {
@@ -1899,6 +1918,9 @@ export const AdvanceKeyRequest: MessageFns<AdvanceKeyRequest> = {
     }
     if (message.heardVersion !== undefined) {
       Version.encode(message.heardVersion, writer.uint32(34).fork()).join();
+    }
+    if (message.requestedBy !== undefined) {
+      writer.uint32(42).string(message.requestedBy);
     }
     return writer;
   },
@@ -1946,6 +1968,14 @@ export const AdvanceKeyRequest: MessageFns<AdvanceKeyRequest> = {
             }
 
             message.heardVersion = Version.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.requestedBy = reader.string();
             continue;
           }
         }

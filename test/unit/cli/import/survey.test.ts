@@ -1,0 +1,80 @@
+import { expect } from 'chai';
+import { SeqError } from '../../../../src/base/errors.js';
+import { forecastOf, type ImportJob, sharedLiftsOf, topsOf } from '../../../../src/cli/import/survey.js';
+import { toUid } from '../../../../src/model/ids.js';
+import { makeKeySlots } from '../../../../src/model/keys.js';
+import { ListSectionsResponse } from '../../../../src/rpc/gen/seqsvr/v1/placement.js';
+import { INIT, TestReplica } from '../../store/fixture.js';
+
+/** One key section with room for two own ceilings. The keys of these tests have different slots. */
+const store = new TestReplica();
+store.run({ ...INIT, keySlots: makeKeySlots(16, Buffer.alloc(16, 7)) });
+const TABLE = store.state.table()!;
+const VIEW = {
+  firstSection: 0,
+  sectionCount: 71,
+  allocId: '',
+  epoch: 1n,
+  base: 0n,
+  maxSeq: 100n,
+  nextAllocId: '',
+  isPinned: false,
+  ceilings: undefined,
+};
+
+function liftsOf(counters: ImportJob['counters'], { level = 3, view = {} } = {}) {
+  const list = { ...ListSectionsResponse.decode(new Uint8Array()), sections: [{ ...VIEW, ...view }], raiseBy: 100n };
+  const set = { table: TABLE, level };
+  return sharedLiftsOf({ ...set, tops: topsOf({ counters, margin: 0n }, set) }, list).map(({ to }) => to);
+}
+
+const keys = (...seqs: readonly bigint[]) => seqs.map((seq, at) => ({ key: `tag-${at}`, seq }));
+
+describe('the forecast of an import', () => {
+  it('lifts a section of uids to its highest counter', () => {
+    const counters = [5_000n, 9_000n, 7_000n].map((seq, uid) => ({ uid: toUid(BigInt(uid)), seq }));
+    expect(liftsOf([...counters, { uid: toUid(25n), seq: 90n }])).to.deep.equal([9_100n]);
+  });
+
+  it('leaves out the keys that get a ceiling of their own', () => {
+    expect(liftsOf(keys(10n ** 12n, 10n ** 9n, 50n))).to.deep.equal([]);
+    expect(liftsOf(keys(10n ** 12n, 500n))).to.deep.equal([600n]);
+  });
+
+  it('counts the key that a full section folds, also if it was there before', () => {
+    expect(liftsOf(keys(10n ** 6n, 10n ** 12n, 10n ** 9n))).to.deep.equal([1_000_100n]);
+    const ceilings = { sharedBase: 0n, sharedMaxSeq: 100n, own: [{ slot: 99, ceiling: 70_000n }] };
+    expect(liftsOf(keys(10n ** 12n, 10n ** 9n), { view: { ceilings } })).to.deep.equal([70_000n]);
+  });
+
+  it('treats keys like uids below cluster level 3', () => {
+    expect(liftsOf(keys(10n ** 9n, 50n), { level: 2 })).to.deep.equal([10n ** 9n + 100n]);
+  });
+
+  it('keeps the highest counters of a long source', () => {
+    const counters = Array.from({ length: 100 }, (_, at) => ({ uid: toUid(BigInt(at % 10)), seq: BigInt(1 + ((at * 37) % 100)) }));
+    expect(
+      topsOf({ counters, margin: 5n }, { table: TABLE, level: 3 })
+        .get(0)
+        ?.map(({ to }) => to),
+    ).to.deep.equal([105n]);
+  });
+
+  for (const [from, to, warnings] of [
+    [100n, 2n ** 31n - 1n, []],
+    [100n, 2n ** 31n, ['2^31']],
+    [2n ** 31n, 2n ** 40n, []],
+    [100n, 2n ** 53n, ['2^31', '2^53']],
+  ] as const) {
+    it(`warns of ${warnings.join(' and ') || 'nothing'} for a lift from ${from} to ${to}`, () => {
+      const [first, ...others] = forecastOf([{ lifts: [{ from, to }] }], to);
+      expect(first).to.include(`a crash could lift other counters to about ${to}`);
+      expect(others.map((line) => /^warning: .* past (2\^\d+)/.exec(line)?.[1])).to.deep.equal(warnings);
+    });
+  }
+
+  it('assumes the worst if the stores cannot be asked', () => {
+    const lines = forecastOf([new SeqError('UNAVAILABLE', 'no store answers')], 5n * 10n ** 9n);
+    expect(lines.join('\n')).to.match(/about 5000000000, at worst .*no store answers.*\nwarning: .*2\^31/);
+  });
+});
