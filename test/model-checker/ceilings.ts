@@ -46,7 +46,8 @@ export type CeilingMutant = keyof typeof CEILING_MUTANTS;
 
 /** The smallest bounds in which a mutant shows. A release leaves a base of 0 only in a section that is not full. */
 export function ceilingBoundsOf(mutant: CeilingMutant): CeilingBounds {
-  return { slots: mutant === 'unused-by-base' ? 3 : 2, epochs: 2, seqMax: 2, restores: mutant === 'bump-shared-only' };
+  if (mutant === 'bump-shared-only') return CEILING_SCOPES.restores;
+  return { slots: mutant === 'unused-by-base' ? 3 : 2, epochs: 2, seqMax: 2, restores: false };
 }
 
 /** The committed section. `own` has each slot's own ceiling, or 0. */

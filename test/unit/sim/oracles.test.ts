@@ -36,7 +36,7 @@ interface AllocView {
 }
 
 function allocHost({ name, leftMs, epoch = 1, maxSeq = 10n, trueMax = 5n, isOpen = true }: AllocView): AllocHost {
-  const node = { leaseLeftMsAt: () => leftMs, opened: [{ section: 0, epoch, maxSeq, trueMax, isOpen }] };
+  const node = { leaseLeftMsAt: () => leftMs, opened: [{ section: 0, epoch, maxSeq, highestCeiling: maxSeq, trueMax, sharedMax: trueMax, isOpen }] };
   return { name, machine: { now: () => ({}) }, node } as unknown as AllocHost;
 }
 
