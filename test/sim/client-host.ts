@@ -1,6 +1,5 @@
 import { SeqError } from '../../src/base/errors.js';
 import type { SeqClient } from '../../src/client/client.js';
-import { RANGE_COUNT_MAX } from '../../src/model/operation.js';
 import type { AdvanceRequest, NextManyRequest, NextRequest } from '../../src/rpc/gen/seqsvr/v1/seq.js';
 import type { AnyOperation, Operation, Outcome } from '../../src/verify/history.js';
 import type { SimCluster } from './cluster.js';
@@ -24,6 +23,8 @@ const LIFTS = [3, 700, 30_000] as const;
 
 /** How far a large or busy key moves at once, as a multiple of raiseBy: just past the cap of its section, and far past it. */
 const FAR_LIFTS = [15, 1_000] as const;
+/** The online check remembers every number of a range, so longer ones would take most of a run's time. */
+const FAR_RANGE_MAX = 3_000;
 
 /** What clients saw, stamped by the world's time; equal moments are told apart by the order in which they came. */
 export class Recorder {
@@ -140,7 +141,7 @@ export class ClientHost {
     const farShare = typeof id === 'string' && !isWanted ? (this.#options.keys?.farShare ?? 0) : 0;
     const farBy = farShare > 0 && random.chance(farShare) ? this.#options.raiseBy * random.pick(FAR_LIFTS) : 0;
     if (farBy > 0 && random.chance(0.5)) return this.#advance(id, farBy);
-    const count = farBy > 0 || random.chance(rangeShare) ? 1 + random.below(Math.min(farBy || RANGE_MAX, RANGE_COUNT_MAX)) : 1;
+    const count = farBy > 0 || random.chance(rangeShare) ? 1 + random.below(Math.min(farBy || RANGE_MAX, FAR_RANGE_MAX)) : 1;
     const invokedNs = this.#recorder.stamp();
     const outcome = await outcomeOf(async () => {
       const { first, last } = await counterAt(this.#client, id).nextRange(count, { strict });
