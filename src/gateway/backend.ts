@@ -90,7 +90,7 @@ export async function forward(client: SeqClient, operation: Operation<Target>, o
   const counter = counterOf(client, operation.counter);
   switch (operation.type) {
     case 'next':
-      return counter.nextRange(operation.count, { ...options, floor: operation.floor });
+      return counter.nextRange(operation.count, operation.floor === 0n ? options : { ...options, floor: operation.floor });
     case 'current':
       return counter.current({ ...options, floor: operation.floor });
     case 'advance':

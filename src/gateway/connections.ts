@@ -18,6 +18,9 @@ const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 /** The retry delay suggested for a long poll that found no room. */
 const LONG_POLL_RETRY_AFTER_MS = 1_000;
 
+/** The requests of a connection share one signal, because an AbortController is costly. */
+const DISCONNECTS = new WeakMap<Socket, AbortController>();
+
 /** Tracks and limits the requests of the gateway's connections. */
 export class Connections {
   readonly #limits: GatewayLimits;
@@ -167,7 +170,6 @@ export class HttpRequest {
   readonly startedMs: number;
   readonly socket: Socket;
   readonly #response: ServerResponse;
-  readonly #abort = new AbortController();
   #lateCheckCount = 0;
   #isAnswered = false;
 
@@ -178,7 +180,13 @@ export class HttpRequest {
     this.#response = response;
   }
 
-  /** Aborted when the client disconnects. */
+  get #abort(): AbortController {
+    const controller = DISCONNECTS.get(this.socket) ?? new AbortController();
+    DISCONNECTS.set(this.socket, controller);
+    return controller;
+  }
+
+  /** Aborted when the client disconnects. It outlives the request, so remove any listener. */
   get signal(): AbortSignal {
     return this.#abort.signal;
   }

@@ -209,7 +209,7 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
   const isUid = kind === 'uid';
   const isGet = isUid && type === 'current';
   const others: Fields = { ...spec.fields, ...(spec.isNeverStrict ? {} : { strict: isGet ? fields.strictQueryField : fields.strictField }) };
-  const named = <Value>(value: Value) => (spec.omitsCounter ? {} : { [kind]: value });
+  const named = <Value>(value: Value) => (spec.omitsCounter ? {} : isUid ? { uid: value } : { key: value });
   return endpoint<Fields, Fields, Fields>({
     method: isGet ? 'GET' : 'POST',
     path: isUid ? `/v1/uids/{uid}${isGet ? '' : `:${type}`}` : `/v1/keys:${type}`,
@@ -227,15 +227,16 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
       ...(isGet ? {} : { body: isUid ? example.body : { key: example.key, ...example.body } }),
       answer: { ...named(example[kind]), ...(isUid ? example.answer : (example.answerForKey ?? example.answer)) },
     },
-    run: async ({ [kind]: name, strict, ...values }, call) => {
-      // The type of `spec.fields` guarantees that the values are the arguments of this operation.
-      const operation = checked<Type, Target>({ type, counter: name, ...values } as OperationOf<Type, Target>);
+    run: async (values, call) => {
+      const { [kind]: name, strict, waitMs } = values;
+      // The type of `spec.fields` guarantees that the values include the arguments of this operation.
+      const operation = checked<Type, Target>(Object.assign(values, { type, counter: name }) as OperationOf<Type, Target>);
       call.charge(costOf(operation));
       const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
-      const answer = await polled(call, { options, waitMs: values['waitMs'] }, (others, waitMs) =>
-        serve<Type>(backend, { ...operation, waitMs }, type === 'advance' ? { ...others, requestedBy: call.caller } : others),
+      const answer = await polled(call, { options, waitMs }, (others, ms) =>
+        serve<Type>(backend, waitMs === undefined ? operation : { ...operation, waitMs: ms }, type === 'advance' ? { ...others, requestedBy: call.caller } : others),
       );
-      return { ...named(name), ...spec.bodyOf(answer, operation) };
+      return Object.assign(named(name), spec.bodyOf(answer, operation));
     },
   });
 }
@@ -293,7 +294,7 @@ async function polled<Value>(
 }
 
 function optionsOf(strict: boolean | undefined, call: GatewayCall): CallOptions {
-  return { ...call.limits(), ...optional('strict', strict) };
+  return strict === undefined ? call.limits() : { ...call.limits(), strict };
 }
 
 function itemBody(item: bigint | SeqError): object {
@@ -378,10 +379,11 @@ export function endpoint<Path extends Fields, Query extends Fields, Body extends
     ...rest,
     bodyFields: spec.bodyFields,
     answer: async (raw, call) => {
-      const path = readFields(spec.pathFields, raw.path, 'the path');
-      const query = readFields(spec.queryFields, raw.query, 'the query');
-      const body = readFields(spec.bodyFields ?? (NO_FIELDS as Body), raw.body, 'the body');
-      return run({ ...path, ...query, ...body }, call);
+      const values = {};
+      readFields(spec.pathFields, raw.path, 'the path', values);
+      readFields(spec.queryFields, raw.query, 'the query', values);
+      readFields(spec.bodyFields ?? NO_FIELDS, raw.body, 'the body', values);
+      return await run(values as Parameters<typeof run>[0], call);
     },
   };
 }

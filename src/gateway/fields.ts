@@ -209,13 +209,18 @@ export function schemaOf(fields: Fields): JsonSchema {
   return objectSchema(Object.fromEntries(Object.entries(fields).map(([key, { doc, schema }]) => [key, { ...schema, description: doc }])), optional);
 }
 
-/** Parses the fields of a request. Rejects unknown keys, so that a misspelt key is not silently ignored. */
-export function readFields<Of extends Fields>(fields: Of, raw: Readonly<Record<string, unknown>>, what: string): ValuesOf<Of> {
+/** Parses the fields of a request into `values`. Rejects unknown keys, so that a misspelt key is not silently ignored. */
+export function readFields<Of extends Fields>(
+  fields: Of,
+  raw: Readonly<Record<string, unknown>>,
+  what: string,
+  values: Record<string, unknown> = {},
+): ValuesOf<Of> {
   for (const key of Object.keys(raw)) {
     if (!Object.hasOwn(fields, key)) throw invalid(`${what} has an unknown key ${show(key)}; known are: ${Object.keys(fields).join(', ') || 'none'}`);
   }
-  const values = Object.entries(fields).map(([key, field]) => [key, field.parse(Object.hasOwn(raw, key) ? raw[key] : undefined)]);
-  return Object.fromEntries(values) as ValuesOf<Of>;
+  for (const key in fields) values[key] = fields[key]?.parse(Object.hasOwn(raw, key) ? raw[key] : undefined);
+  return values as ValuesOf<Of>;
 }
 
 /** A field that is absent has the value `fallback`. */

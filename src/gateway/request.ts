@@ -11,6 +11,7 @@ const NO_BYTES = Buffer.alloc(0);
 /** More chunks of a body are merged, because each takes far more memory than a byte. */
 const CHUNKS_MAX = 256;
 const PATTERNS = ALL_ENDPOINTS.map((endpoint) => ({ endpoint, pattern: patternOf(endpoint.path) }));
+const UTF8 = new TextDecoder('utf-8', { fatal: true });
 
 /** The endpoint that matches a request. */
 export interface MatchedEndpoint {
@@ -60,13 +61,12 @@ export function readHead(request: Request, endpoint: Endpoint, limits: GatewayLi
 function findEndpoint(method: string, path: string): MatchedEndpoint {
   // Some clients percent-encode colons. Nothing else in our paths needs decoding.
   const plain = path.replaceAll(/%3a/gi, ':');
-  const found = PATTERNS.flatMap(({ endpoint, pattern }) => {
-    const match = pattern.exec(plain);
-    return match === null ? [] : [{ endpoint, path: { ...match.groups } }];
-  });
+  for (const { endpoint, pattern } of PATTERNS) {
+    const match = endpoint.method === method ? pattern.exec(plain) : null;
+    if (match !== null) return { endpoint, path: match.groups ?? {} };
+  }
+  const found = PATTERNS.filter(({ pattern }) => pattern.test(plain));
   if (found.length === 0) throw httpError(404, `unknown path ${show(path)}; see /openapi.json`);
-  const matching = found.find(({ endpoint }) => endpoint.method === method);
-  if (matching !== undefined) return matching;
   const allow = allowHeader(found.map(({ endpoint }) => endpoint.method));
   throw httpError(405, `${show(path)} takes ${allow}, got ${show(method)}`, { allow });
 }
@@ -78,6 +78,7 @@ function patternOf(path: string): RegExp {
 
 /** Throws INVALID_ARGUMENT for a repeated parameter, which would be ambiguous. */
 function readQuery(text: string): Record<string, string> {
+  if (text === '') return {};
   const query = new Map<string, string>();
   for (const [key, value] of new URLSearchParams(text)) {
     if (query.has(key)) throw new SeqError('INVALID_ARGUMENT', `the query has ${show(key)} twice`);
@@ -131,7 +132,7 @@ export function parseBody(bytes: Uint8Array, headers: IncomingHttpHeaders): RawR
   checkContent(headers);
   let value: unknown;
   try {
-    value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes));
+    value = JSON.parse(UTF8.decode(bytes));
   } catch (cause) {
     throw new SeqError('INVALID_ARGUMENT', `the body is not JSON in UTF-8: ${cause instanceof Error ? cause.message : ''}`, { cause });
   }
@@ -150,21 +151,29 @@ export async function readBody(request: IncomingMessage, bytesMax: number, sendC
   const tooLong = (): HttpError => httpError(413, `the body must be at most ${bytesMax} bytes`);
   if (Number(request.headers['content-length'] ?? 0) > bytesMax) throw tooLong();
   sendContinue();
-  const chunks: Buffer[] = [];
-  let sizeBytes = 0;
-  try {
-    // By default, leaving the loop early would destroy the connection before the error response is sent.
-    for await (const chunk of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+  return new Promise((resolve, reject) => {
+    const chunks: Buffer[] = [];
+    let sizeBytes = 0;
+    const onClose = (): void => {
+      if (!request.readableEnded) reject(new SeqError('ABORTED', 'the connection ended before the body did', { definite: true }));
+    };
+    const onData = (chunk: Buffer): void => {
       sizeBytes += chunk.length;
-      if (sizeBytes > bytesMax) throw tooLong();
+      if (sizeBytes > bytesMax) {
+        // Destroying the request would close the connection before the error response is sent.
+        request.off('data', onData).pause();
+        return reject(tooLong());
+      }
       chunks.push(chunk);
       if (chunks.length > CHUNKS_MAX) chunks.push(Buffer.concat(chunks.splice(0)));
-    }
-  } catch (cause) {
-    if (cause instanceof HttpError) throw cause;
-    throw new SeqError('ABORTED', 'the connection ended before the body did', { cause, definite: true });
-  }
-  return Buffer.concat(chunks);
+    };
+    // The client may have disconnected while the request was queued.
+    if (request.destroyed) return onClose();
+    request
+      .on('data', onData)
+      .on('close', onClose)
+      .on('end', () => resolve(Buffer.concat(chunks)));
+  });
 }
 
 function checkContent(headers: IncomingHttpHeaders): void {

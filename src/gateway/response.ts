@@ -69,7 +69,16 @@ function responseFor(error: SeqError, status: number, headers: Readonly<Record<s
 
 /** Serializes to JSON with bigints as decimal strings. */
 export function jsonText(value: object): string {
-  return `${JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? part.toString() : part))}\n`;
+  return `${JSON.stringify(withoutBigints(value))}\n`;
+}
+
+/** Copies plain data. A replacer function would take JSON.stringify() off its fast path. */
+function withoutBigints(part: unknown): unknown {
+  if (typeof part !== 'object' || part === null) return typeof part === 'bigint' ? part.toString() : part;
+  if (Array.isArray(part)) return part.map(withoutBigints);
+  const copy: Record<string, unknown> = { ...part };
+  for (const key in copy) copy[key] = withoutBigints(copy[key]);
+  return copy;
 }
 
 /** A large, constant response body that is serialized only once. */

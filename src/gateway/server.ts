@@ -1,5 +1,6 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import { onAbort } from '../base/cancellation.js';
 import { type Clock, every } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
 import type { Observer } from '../base/observer.js';
@@ -202,7 +203,7 @@ export class HttpGateway implements Gateway {
     if (this.#isStopping) return undefined;
     this.#connections.park(httpRequest, caller);
     const ending = new AbortController();
-    httpRequest.signal.addEventListener('abort', () => ending.abort(), { once: true });
+    const detach = onAbort([httpRequest.signal], () => ending.abort());
     this.#waits.add(ending);
     try {
       return await wait(ending.signal);
@@ -210,6 +211,7 @@ export class HttpGateway implements Gateway {
       if (this.#isStopping && SeqError.is(error, 'ABORTED')) return undefined;
       throw error;
     } finally {
+      detach();
       this.#waits.delete(ending);
     }
   }
