@@ -100,9 +100,12 @@ describe('the description of the HTTP gateway', () => {
       for (const [key, field] of Object.entries(bodyFields ?? {})) {
         for (const value of values) {
           const body = { ...example?.body, waitMs: undefined, [key]: value };
-          const { status, json } = await ask(gateway.address, { method, path: `${path.replace('{uid}', '1')}?timeout=20ms`, body });
+          const isFaulty = faultsOf(value, field.schema, SCHEMAS).length > 0;
+          // A valid floor waits out its timeout. An invalid body must not time out before it is read.
+          const target = `${path.replace('{uid}', '1')}?timeout=${isFaulty ? '15s' : '20ms'}`;
+          const { status, json } = await ask(gateway.address, { method, path: target, body });
           const isRefused = status === 400 && json.error?.['code'] === 'INVALID_ARGUMENT';
-          expect(isRefused, `${path} ${key} ${JSON.stringify(value).slice(0, 40)}`).to.equal(faultsOf(value, field.schema, SCHEMAS).length > 0);
+          expect(isRefused, `${path} ${key} ${JSON.stringify(value).slice(0, 40)}`).to.equal(isFaulty);
           refusedCount += Number(isRefused);
         }
       }
