@@ -51,8 +51,9 @@ describe('the role gateway', function () {
   }
 
   /** Calls a method as a generated stub does, without a routing table. */
-  function stubOf({ address }: { readonly address: string }) {
+  function stubOf({ address }: { readonly address: string }, cluster?: string) {
     const pool = new ChannelPool({ clock });
+    pool.setCluster(cluster);
     cleanUps.push(() => pool.close());
     return <Request, Response>(method: MethodDefinition<Request, Response>, fields: Partial<Request>, timeoutMs = LIMIT_MS): Promise<Response> =>
       pool.to(address).call(method, { ...method.requestDeserialize(NO_BYTES), ...fields }, { timeoutMs });
@@ -183,6 +184,8 @@ describe('the role gateway', function () {
     balancer.target = (await gatewayTo(foreign)).address;
     balancer.cut();
     expect((await errorOf(client.next(1))).message).to.include('not the cluster that this client began with');
+    // A call that has not fetched a table first is stopped only by the gateway.
+    expect(await errorOf(stubOf(balancer, 'a'.repeat(32))(Seq.next, { uid: 1n }))).to.include({ misdirected: 'cluster' });
     expect(foreign.lastSeqOf(1n)).to.equal(0n);
   });
 
