@@ -5,7 +5,7 @@ import { isLoopback } from '../model/address.js';
 import type { RawRequest, Endpoint } from './endpoints.js';
 import type { GatewayLimits } from './limits.js';
 import { ALL_ENDPOINTS, TIMEOUT_HEADER, TIMEOUT_PARAMETER } from './openapi.js';
-import { HttpError, httpError } from './response.js';
+import { type HttpError, httpError } from './response.js';
 
 const NO_BYTES = Buffer.alloc(0);
 /** More chunks of a body are merged, because each takes far more memory than a byte. */
