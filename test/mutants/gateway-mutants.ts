@@ -111,8 +111,8 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   mutant('http-floor-dropped', {
     rule: 'no answer is at or below the floor of its call',
     file: 'gateway/backend.ts',
-    from: 'operation.count, { ...options, floor: operation.floor }',
-    to: 'operation.count, options',
+    from: 'operation.floor === 0n ? options',
+    to: 'true ? options',
     test: ['gateway/server.test.ts', 'above the floor that the caller has stored'],
   }),
   mutant('http-routes-page-skips', {
