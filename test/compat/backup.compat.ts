@@ -1,10 +1,11 @@
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient } from '../../src/client/client.js';
+import { SeqClient, type SeqError } from '../../src/client/client.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { PROGRAM } from '../jepsen/node-process.js';
+import { until } from '../jepsen/until.js';
 import { projectRoot } from '../project-root.js';
 import { describeEachRelease, hasKeys, releasedOrSkip } from './released.js';
 import { Seqctl } from './seqctl.js';
@@ -12,6 +13,10 @@ import { Seqctl } from './seqctl.js';
 const HOME = { firstUid: 0, lastUid: 1_199, uidsPerSection: 100 };
 const OTHER = { firstUid: 1_200, lastUid: 2_399, uidsPerSection: 100 };
 const SMALL = { stores: 1, allocs: 1 };
+const LARGE_SEQ = 10n ** 12n;
+/** About a dozen of them share a section with the large key. */
+const SMALL_KEYS = Array.from({ length: 3_000 }, (_, at) => `small/${at}`);
+const WAIT_LIMIT_MS = 60_000;
 
 /** The backup host keeps its old seqctl while the cluster is upgraded, rises, and uses what the new level adds to the state. */
 describeEachRelease('backups by the released seqctl at the newest cluster level', function (release) {
@@ -21,20 +26,23 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
   let old: Seqctl;
   let current: Seqctl;
   let cluster: TestCluster;
+  let lastNumbers: readonly bigint[] | undefined;
 
   before(async function () {
     const released = await releasedOrSkip(this, release);
     [old, current] = [await Seqctl.of(released.root, release), await Seqctl.of(projectRoot)];
-    cluster = await TestCluster.start({ ...SMALL, program: released.main, storeConfig: { geometry: HOME } });
+    cluster = await TestCluster.start({ ...SMALL, allocs: hasKeys(release) ? 2 : 1, program: released.main, storeConfig: { geometry: HOME } });
     clusters.push(cluster);
     await cluster.stopAll();
-    for (const name of [...cluster.storeNames, ...cluster.allocNames]) cluster.useProgram(name, PROGRAM);
+    for (const name of ['store-1', 'alloc-1']) cluster.useProgram(name, PROGRAM);
     await cluster.startAll();
+    // This one keeps the released program, and sleeps while the level rises.
+    if (hasKeys(release)) cluster.signal('alloc-2', 'SIGSTOP');
     const other = await TestCluster.start({ ...SMALL, storeConfig: { geometry: OTHER, keySlots: 0 } });
     clusters.push(other);
     writeFileSync(cluster.path('counters.csv'), 'uid,seq\n7,70000\n');
+    await until('the level rises', WAIT_LIMIT_MS, () => current.ok('cluster level raise --yes --timeout 30s', cluster.storeEndpoints));
     const lines = [
-      'cluster level raise --yes --timeout 30s',
       `set add west --home east --seeds ${other.storeEndpoints} --yes`,
       `import --from csv --file ${cluster.path('counters.csv')} --yes`,
       // This lowering outlasts the test. Release 0.1.0 cannot read a backup with a write timeout.
@@ -47,6 +55,27 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
   after(async () => {
     for (const one of clusters) await one.dispose();
   });
+
+  if (hasKeys(release)) {
+    it("keeps a key's own ceiling from a released AllocSvr that returns, and through a crash", async () => {
+      await using client = await SeqClient.connect({ endpoints: [cluster.addressOf('alloc-1')], timeoutMs: 20_000 });
+      await client.key('large').advance(LARGE_SEQ);
+      await cluster.kill('alloc-1');
+      cluster.signal('alloc-2', 'SIGCONT');
+      await until('the released AllocSvr owns every section', WAIT_LIMIT_MS, async () => {
+        const isOwner = (await cluster.sectionsOf('alloc-2', 'alloc-2')).length === (HOME.lastUid + 1) / HOME.uidsPerSection;
+        return (isOwner && (await client.next(0)) > 0n) || undefined;
+      });
+      const answer = await client.key('large').next({ timeoutMs: 1_000 }).then(String, (error: SeqError) => error.code);
+      expect(answer, 'it would start the key below its ceiling').to.be.oneOf(['UNAVAILABLE', 'TIMEOUT']);
+      await cluster.kill('alloc-2');
+      await cluster.start('alloc-1');
+      expect((await client.key('large').next()) > LARGE_SEQ).to.equal(true);
+      const seqs = await Promise.all(SMALL_KEYS.map((key) => client.key(key).next()));
+      // One of them may share the large key's slot.
+      expect(seqs.filter((seq) => seq >= 2n ** 31n).length).to.be.at.most(1);
+    });
+  }
 
   it('saves, schedules, lists and verifies backups, and calls none damaged', async () => {
     const [file, folder] = [cluster.path('saved.snap'), cluster.path('backups')];
@@ -61,23 +90,37 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
   });
 
   it('restores such a backup with its set map, above every number', async () => {
-    const before = await numbersOf(cluster);
-    await cluster.killAll();
-    const restored = await TestCluster.prepare({ ...SMALL, storeConfig: { geometry: HOME } });
-    clusters.push(restored);
-    const folder = restored.path('restored');
-    const restore = `snapshot restore ${cluster.path('saved.snap')} --config ${restored.configOf('store-1')} --data-dir ${folder}`;
-    await current.ok(`${restore} --bump auto --confirm ${restored.clusterId}`);
-    renameSync(join(folder, 'store-1'), restored.dataDirOf('store-1'));
-    await restored.startAll();
-    expect((await numbersOf(restored)).map((seq, at) => seq > before[at]!)).to.deep.equal(before.map(() => true));
+    const restored = await restoreBy(current, 'auto');
     const { sets } = await current.ok('set list', restored.storeEndpoints);
     expect((sets as { readonly name: string }[]).map(({ name }) => name)).to.deep.equal(['east', 'west']);
     if (hasKeys(release)) expect(await current.ok('lease show', restored.storeEndpoints)).to.include({ writeTimeoutMs: 3_600_000 });
   });
 
+  if (hasKeys(release)) {
+    it("restores it with the released seqctl, also above a key's own ceiling", async () => {
+      await restoreBy(old, '1000000');
+    });
+  }
+
+  /** Restores the saved backup as a new cluster, and checks that it continues above the numbers of the first one. */
+  async function restoreBy(seqctl: Seqctl, bump: string): Promise<TestCluster> {
+    lastNumbers ??= await numbersOf(cluster);
+    const before = lastNumbers;
+    await cluster.killAll();
+    const restored = await TestCluster.prepare({ ...SMALL, storeConfig: { geometry: HOME } });
+    clusters.push(restored);
+    const folder = restored.path('restored');
+    const restore = `snapshot restore ${cluster.path('saved.snap')} --config ${restored.configOf('store-1')} --data-dir ${folder}`;
+    await seqctl.ok(`${restore} --bump ${bump} --confirm ${restored.clusterId}`);
+    renameSync(join(folder, 'store-1'), restored.dataDirOf('store-1'));
+    await restored.startAll();
+    expect((await numbersOf(restored)).map((seq, at) => seq > before[at]!)).to.deep.equal(before.map(() => true));
+    return restored;
+  }
+
   async function numbersOf({ endpoints }: TestCluster): Promise<readonly bigint[]> {
     await using client = await SeqClient.connect({ endpoints, timeoutMs: 20_000 });
-    return await Promise.all([client.next(7n), ...(hasKeys(release) ? [client.key('inbox/ada').next()] : [])]);
+    const keys = hasKeys(release) ? ['inbox/ada', 'large'] : [];
+    return await Promise.all([client.next(7n), ...keys.map((key) => client.key(key).next())]);
   }
 });

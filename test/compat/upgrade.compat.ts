@@ -22,6 +22,7 @@ const UIDS_PER_SECTION = 100_000;
 /** That are called on all the time: one in a section, and no more in all. */
 const BUSY_UIDS_MAX = 300;
 const BUSY_KEYS = 50;
+const LARGE_SEQ = 10n ** 12n;
 const QUIET_MS = 1_000;
 /** Of what must not be there, in the message of a failed test. */
 const SHOWN_MAX = 5;
@@ -87,6 +88,8 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       await seqctl(newer, 'cluster', 'version');
     });
     expect((await level()).level).to.equal(release.level);
+    // Below the new level a large key gets no ceiling of its own, which the released stores could not read.
+    if (hasKeys(release)) await withLargeKey((key) => key.advance(LARGE_SEQ));
     await seqctl(newer, 'cluster', 'level', 'hold', '--reason', 'a week of trial');
   });
 
@@ -97,6 +100,7 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       await replaceStores(older);
       await seqctl(older, 'cluster', 'version');
     });
+    if (hasKeys(release)) expect(await withLargeKey((key) => key.next())).to.equal(LARGE_SEQ + 1n);
   });
 
   it('upgrades again and raises the level, without a failed call or a jump', async function () {
@@ -144,6 +148,11 @@ describeEachRelease('a rolling upgrade of 3 StoreSvrs and 3 AllocSvrs under load
       code: 2,
       stderr: `error INVALID_ARGUMENT: the level stays at ${release.level}: an older program runs on ${names.map((name) => `${name} (${release.version})`).join(', ')}\n`,
     });
+  }
+
+  async function withLargeKey(call: (key: thisClient.Counter) => Promise<bigint>): Promise<bigint> {
+    await using client = await thisClient.SeqClient.connect({ endpoints: cluster.endpoints });
+    return await call(client.key('large'));
   }
 
   async function level(): Promise<Level> {
