@@ -1,7 +1,7 @@
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { SeqClient, type SeqError } from '../../src/client/client.js';
+import { SeqClient } from '../../src/client/client.js';
 import { NEWEST_LEVEL } from '../../src/model/cluster-level.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { PROGRAM } from '../jepsen/node-process.js';
@@ -52,6 +52,10 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
     expect((await cluster.storeStatus('store-1')).level).to.equal(NEWEST_LEVEL);
   });
 
+  afterEach(function () {
+    if (this.currentTest?.state === 'failed') console.error(cluster.lastWords());
+  });
+
   after(async () => {
     for (const one of clusters) await one.dispose();
   });
@@ -62,12 +66,12 @@ describeEachRelease('backups by the released seqctl at the newest cluster level'
       await client.key('large').advance(LARGE_SEQ);
       await cluster.kill('alloc-1');
       cluster.signal('alloc-2', 'SIGCONT');
-      await until('the released AllocSvr owns every section', WAIT_LIMIT_MS, async () => {
-        const isOwner = (await cluster.sectionsOf('alloc-2', 'alloc-2')).length === (HOME.lastUid + 1) / HOME.uidsPerSection;
-        return (isOwner && (await client.next(0)) > 0n) || undefined;
-      });
-      const answer = await client.key('large').next({ timeoutMs: 1_000 }).then(String, (error: SeqError) => error.code);
-      expect(answer, 'it would start the key below its ceiling').to.be.oneOf(['UNAVAILABLE', 'TIMEOUT']);
+      await until(
+        'its renewal is refused',
+        WAIT_LIMIT_MS,
+        () => /"renewalFailed".*has risen to level/.test(cluster.lastLines('alloc-2', 100)) || undefined,
+      );
+      expect((await cluster.allocStatus('alloc-2')).isServing, 'it would start the key below its ceiling').to.equal(false);
       await cluster.kill('alloc-2');
       await cluster.start('alloc-1');
       expect((await client.key('large').next()) > LARGE_SEQ).to.equal(true);
