@@ -68,6 +68,7 @@ describe('documents', () => {
     ['docs/allocation-rules.md', 40],
     ['docs/lease-rules.md', 30],
     ['docs/key-and-reader-rules.md', 40],
+    ['docs/reader-progress-rules.md', 30],
     ['docs/compatibility.md', 20],
   ] as const) {
     it(`${page} ties each line to tests that exist`, () => {
