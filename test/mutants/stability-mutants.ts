@@ -72,11 +72,11 @@ export const STABILITY_MUTANTS: readonly Mutant[] = [
     to: 'if (this.#isOverwritten(first)) return LONG_AGO;',
     test: [LOG_TEST, 'never reports a bucket that is too early'],
   }),
-  mutant('plain-log-grows-without-copy', {
-    rule: 'entries survive the growth of the ring',
+  mutant('plain-log-never-grows', {
+    rule: 'the ring grows while its entries are needed',
     file: LOG,
-    from: 'of [0, this.#words.length])',
-    to: 'of [0])',
+    from: 'this.#isOverwritten(first) && this.#capacity < this.#capacityMax',
+    to: 'false',
     test: [LOG_TEST, 'is exact within its limits'],
   }),
   mutant('seal-misses-unobserved-numbers', {
