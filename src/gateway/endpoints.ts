@@ -234,7 +234,11 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
       call.charge(costOf(operation));
       const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
       const answer = await polled(call, { options, waitMs }, (others, ms) =>
-        serve<Type>(backend, waitMs === undefined ? operation : { ...operation, waitMs: ms }, type === 'advance' ? { ...others, requestedBy: call.caller } : others),
+        serve<Type>(
+          backend,
+          waitMs === undefined ? operation : { ...operation, waitMs: ms },
+          type === 'advance' ? { ...others, requestedBy: call.caller } : others,
+        ),
       );
       return Object.assign(named(name), spec.bodyOf(answer, operation));
     },
