@@ -124,7 +124,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
   storeRows.push(...answers.filter(({ address }) => members.every((member) => member.address !== address)).flatMap(nonMemberRow));
   const allocs = allocsOf(known, table.allocs);
   const allocRows = allocs.map((member) => allocRow(member, byAddress.get(member.address)));
-  const shared = sharedAddressProblems(allocs.filter(({ state }) => state !== 'gone'));
+  const shared = sharedAddressProblems(allocs.filter(({ state }) => state === 'joined'));
   const nodes = [...storeRows, ...allocRows];
   const pause = known?.pause && {
     reason: known.pause.reason,

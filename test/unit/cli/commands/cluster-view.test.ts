@@ -96,13 +96,14 @@ describe('cluster view', () => {
     });
   }
 
-  it('is degraded when two AllocSvrs advertise one address, unless one of them is gone', () => {
+  it('is degraded when two AllocSvrs advertise one address, unless one of them has stopped or is gone', () => {
     const viewWith = (state: string) => {
       const allocs = ALLOCS.map((each, at) => ({ ...each, address: 'a:1', state: at === 0 ? 'joined' : state, sectionCount: 0, heardMsAgo: 5n }));
       return view(store(1, { allocs }), store(2), store(3), alloc(1));
     };
     expect(viewWith('joined').health).to.equal('degraded');
     expect(viewWith('joined').problems.join()).to.include('alloc-1 and alloc-2 advertise the same address, a:1');
+    expect(viewWith('draining').health).to.equal('healthy');
     expect(viewWith('gone').health).to.equal('healthy');
   });
 
