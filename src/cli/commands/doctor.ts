@@ -280,8 +280,10 @@ async function examineNodes(
 /** Finds AllocSvrs that advertise the same address. Finds none if no node has a routing table yet. */
 async function sharedAddresses(endpoints: readonly string[], pool: ChannelPool, clock: Clock): Promise<Finding[]> {
   try {
-    const { allocs } = await fetchTable(endpoints, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
-    return sharedAddressProblems(allocs).map((what) => ({ check: 'network', verdict: 'fail', what, todo: 'until then, calls to all but one fail' }));
+    const { allocs, runs } = await fetchTable(endpoints, { pool, clock, timeoutMs: ATTEMPT_LIMIT_MS });
+    // A stopped AllocSvr stays in the table, and its address may belong to its replacement.
+    const owners = allocs.filter((_, index) => runs.some(({ alloc }) => alloc === index));
+    return sharedAddressProblems(owners).map((what) => ({ check: 'network', verdict: 'fail', what, todo: 'until then, calls to all but one fail' }));
   } catch (error) {
     if (SeqError.is(error)) return [];
     throw error;

@@ -31,11 +31,11 @@ import {
 import { fetchTable, withPool } from '../inspect.js';
 import { type Column, type Output, print, rangeText, renderTable } from '../output.js';
 import { allocRow, type AllocRow, allSectionsOf, ceilingIn, sectionRow, type SectionRow, uidsText } from '../placement-rows.js';
+import { connect, counterOf } from '../seq-client.js';
 import { fetchArbiter, fetchSections, fetchSetMap, withSession } from '../session.js';
 import { StoreFinder } from '../store-finder.js';
 import type { Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
-import { connect, counterOf } from './seq.js';
 
 /** How long `route explain` waits for the leader. The routing table alone provides most of the answer. */
 const LEADER_LIMIT_MS = 2_000;

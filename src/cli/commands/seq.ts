@@ -2,15 +2,13 @@ import type { Argv } from 'yargs';
 import { type Clock, isoTime, sleep, systemClock } from '../../base/clock.js';
 import { formatDuration, parseDurationMs } from '../../base/duration.js';
 import { SeqError, show } from '../../base/errors.js';
-import { type Counter, type CurrentSeq, SeqClient } from '../../client/client.js';
+import type { Counter, CurrentSeq } from '../../client/client.js';
 import { EXIT, headline } from '../../daemon/exit.js';
 import { parseCount, parseUid, SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX, STABLE_WAIT_MAX_MS } from '../../model/operation.js';
-import { quietGrpc } from '../../rpc/transport.js';
 import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
 import {
   CONNECTION_OPTIONS,
-  type ConnectionArgs,
   type ConnectionFlags,
   COUNTER_OPTIONS,
   type CounterArgs,
@@ -20,9 +18,8 @@ import {
   parseDecodedKey,
   parseInteger,
 } from '../connection.js';
-import { transportOf } from '../dial.js';
-import { probe } from '../inspect.js';
 import { type Format, isHumanReadable, type Output, print, printStreamed } from '../output.js';
+import { connect, counterOf } from '../seq-client.js';
 import type { Streams } from '../terminal.js';
 
 /** Each poll costs a call, and a reader gains nothing from faster updates. */
@@ -321,17 +318,6 @@ export async function untilKnown(
 function parseSeqText(flag: string, text: string): bigint {
   if (/^\d{1,19}$/.test(text) && BigInt(text) <= SEQ_MAX) return BigInt(text);
   throw new SeqError('INVALID_ARGUMENT', `${flag} must be a whole number in [0, 2^63), got ${show(text)}`);
-}
-
-export function counterOf(client: SeqClient, name: CounterName): Counter {
-  return name.key === undefined ? client.uid(name.uid) : client.key(name.key);
-}
-
-/** Connects a client for the duration of one command. */
-export async function connect(args: ConnectionArgs): Promise<SeqClient> {
-  quietGrpc();
-  await probe(args, systemClock);
-  return SeqClient.connect({ endpoints: args.endpoints, timeoutMs: args.timeoutMs, wire: transportOf(args) });
 }
 
 function parseCountText(text: string): number {

@@ -5,7 +5,7 @@ import type { Counter, SeqClient } from '../../client/client.js';
 import { EXIT } from '../../daemon/exit.js';
 import { SEQ_MAX } from '../../model/ids.js';
 import { RANGE_COUNT_MAX } from '../../model/operation.js';
-import { connect, counterOf } from '../commands/seq.js';
+import { connect, counterOf } from '../seq-client.js';
 import type { ConnectionArgs, CounterName } from '../connection.js';
 import { print } from '../output.js';
 import { recordImport } from '../snapshot/import-record.js';

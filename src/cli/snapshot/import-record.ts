@@ -7,7 +7,7 @@ import { RANGE_COUNT_MAX } from '../../model/operation.js';
 import type { ImportedSpan } from '../../rpc/gen/seqsvr/v1/log.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { IMPORTS_LEVEL, SPANS_MAX } from '../../store/state/imports.js';
-import { counterOf } from '../commands/seq.js';
+import { counterOf } from '../seq-client.js';
 import type { ConnectionArgs } from '../connection.js';
 import { type SetSurvey, type Top, withViews } from '../import/survey.js';
 import { withPool } from '../inspect.js';
