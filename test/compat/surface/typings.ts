@@ -66,15 +66,21 @@ function withoutComments(text: string): string {
 /** The name of a method, and what stands before its parameters. */
 const METHOD = /^( +(?:static )?(?!constructor\b)(?:\w+\??|\[Symbol\.\w+\]))((?:<.*?>)?\()/gm;
 
-/** `next(uid: Uid): Seq` becomes `next: (uid: Uid) => Seq`: only of functions in properties the compiler compares the parameters strictly. */
+/**
+ * `next(uid: Uid): Seq` becomes `next: (uid: Uid) => Seq`: only of functions in properties the compiler compares the parameters strictly.
+ * A property has no overloads, so all but the last, most general signature of a method become optional properties.
+ */
 function withoutMethods(text: string): string {
   const pieces: string[] = [];
   let done = 0;
-  for (const { 0: head, 1: name = '', 2: bracket = '', index } of text.matchAll(METHOD)) {
+  const methods = [...text.matchAll(METHOD)];
+  for (const [at, { 0: head, 1: name = '', 2: bracket = '', index }] of methods.entries()) {
+    const next = methods[at + 1];
+    const isOverload = next?.[1] === name && !/^\}/m.test(text.slice(index, next.index));
     const parameters = index + head.length;
     const end = endOfParameters(text, parameters);
     if (index < done || !text.startsWith('): ', end)) continue;
-    pieces.push(text.slice(done, index), name, ': ', bracket, text.slice(parameters, end), ') => ');
+    pieces.push(text.slice(done, index), isOverload ? `${name}Overload${at}?` : name, ': ', bracket, text.slice(parameters, end), ') => ');
     done = end + '): '.length;
   }
   return [...pieces, text.slice(done)].join('');
