@@ -75,7 +75,18 @@ describe('StoreServer', function () {
         return assignment!.windows;
       });
       expect(windows).to.deep.equal([
-        { firstSection: 0, sectionCount: 70, epoch: 1n, base: 0n, maxSeq: 100n, leaving: false, nextAllocId: '', handoff: undefined },
+        {
+          firstSection: 0,
+          sectionCount: 70,
+          epoch: 1n,
+          base: 0n,
+          maxSeq: 100n,
+          leaving: false,
+          nextAllocId: '',
+          handoff: undefined,
+          ceilings: [],
+          isQuiet: undefined,
+        },
       ]);
       const { outcomes } = await channel.call(Store.raise, { ...A, raises: [{ section: 7, epoch: 1n, to: 4_000n, ceilings: [] }] }, CALL);
       return { maxSeq: outcomes[0]?.maxSeq, hash: await hashOf(channel) };
