@@ -25,7 +25,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
   }),
   mutant('cli-key-of-digits-becomes-uid', {
     rule: 'a key never passes through a uid parameter',
-    file: 'cli/commands/seq.ts',
+    file: 'cli/seq-client.ts',
     from: ': client.key(name.key)',
     to: ': Number(name.key) > 0 ? client.uid(name.key) : client.key(name.key)',
     test: ['cli/import/import.test.ts', 'leaves the uid with the same digits alone'],

@@ -8,6 +8,13 @@ const MOVE_TEST = 'alloc/handoff/readers.test.ts';
 
 /** Seeded bugs in settles, in the log of plain numbers, and in what a planned move carries for readers. */
 export const STABILITY_MUTANTS: readonly Mutant[] = [
+  mutant('old-plain-number-hides-inherited-one', {
+    rule: 'a move carries the wait of the newest plain number, whichever owner handed it out',
+    file: TRACKER,
+    from: 'add(slot, Math.max(bucket, inherited?.plain.get(slot) ?? LONG_AGO))',
+    to: 'add(slot, bucket)',
+    test: [MOVE_TEST, 'remembers an older one of the counter'],
+  }),
   mutant('settle-frees-another-number', {
     rule: 'a settle frees only its own number',
     file: TRACKER,

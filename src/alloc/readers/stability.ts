@@ -392,7 +392,8 @@ export class StabilityTracker {
       if (slots === undefined) slotsByBucket.set(bucket, [slot]);
       else slots.push(slot);
     };
-    const omitted = this.#plain.visit(section, add);
+    // The log may have entries of an earlier epoch, which are older than the inherited ones.
+    const omitted = this.#plain.visit(section, (slot, bucket) => add(slot, Math.max(bucket, inherited?.plain.get(slot) ?? LONG_AGO)));
     for (const [slot, bucket] of inherited?.plain ?? []) add(slot, bucket);
     return { slotsByBucket, anyPlain: Math.max(omitted, inherited?.anyPlain ?? LONG_AGO) };
   }

@@ -55,6 +55,20 @@ describe('readers of a section that moves', () => {
     expect(stablesOf(b)).to.deep.equal([1n, 1n, 1n]);
   });
 
+  it("wait for another owner's plain number, although this owner remembers an older one of the counter", async () => {
+    fixture.next(a, 0, { slot: 2 });
+    await moveTo(b, 0);
+    await fixture.clock.elapse(STABLE_AFTER_MS / 2);
+    fixture.next(b, 0, { slot: 2 });
+    await moveTo(a, 0);
+    const c = await fixture.start('c');
+    await moveTo(c, 0);
+    await fixture.clock.elapse(STABLE_AFTER_MS / 2);
+    expect(stable(c, 2)).to.equal(undefined);
+    await fixture.clock.elapse(STABLE_AFTER_MS / 2);
+    expect(stable(c, 2)).to.equal(2n);
+  });
+
   it('get the holds of the seal, also from an owner that has lost the section since', async () => {
     write(a);
     fixture.faults.isBrokenAtSeal = true;
