@@ -59,7 +59,7 @@ describe('the package of the client alone', function () {
     uid += 1;
     await using client = await SeqClient.connect({ endpoints: [server.address] });
     await client.key(`inbox-${uid}`).write(() => undefined);
-    server.inject({ method: 'nextMany', fault: { type: 'delay', delayMs: 500 } });
+    server.inject({ method: 'nextMany', fault: { type: 'delay', delayMs: 5_000 }, times: Number.POSITIVE_INFINITY });
     if (losesReply) server.inject({ method: 'next', fault: { type: 'dropReply' } });
     const { code, out, talk } = await run(process.execPath, args, { folder: at, env: { ADDRESS: server.address, UID: String(uid), NO_COLOR: '1' } });
     server.heal();
