@@ -14,6 +14,8 @@ export interface DevCluster {
   readonly address: string;
   /** Where it answers HTTP. */
   readonly httpAddress: string;
+  /** The port on which it answers Redis' protocol. */
+  readonly redisPort: string;
   /** What it printed until it served. */
   readonly text: string;
 }
@@ -36,7 +38,12 @@ export async function startCluster(
     if (child.exitCode !== null || Date.now() > giveUpAt) throw new Error(`${program} ${args.join(' ')} does not serve:\n${text}`);
     await delay(20);
   }
-  return { address: `127.0.0.1:${port}`, httpAddress: /HTTP is at (\S+)/.exec(text)?.[1] ?? '', text };
+  return {
+    address: `127.0.0.1:${port}`,
+    httpAddress: /HTTP is at (\S+)/.exec(text)?.[1] ?? '',
+    redisPort: /redis-cli -p (\d+)/.exec(text)?.[1] ?? '',
+    text,
+  };
 }
 
 async function endGroup(child: ChildProcess): Promise<void> {

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { DEFAULT_PORT } from '../../src/cli/connection.js';
-import { DEFAULT_HTTP_PORT } from '../../src/cli/dev/layout.js';
+import { DEFAULT_HTTP_PORT, REDIS_OFFSET } from '../../src/cli/dev/layout.js';
 import { projectRoot } from '../project-root.js';
 import { type Block, blocksOf } from './blocks.js';
 import { installation, type Installation } from './installation.js';
@@ -12,6 +12,7 @@ import type { Outcome } from './project.js';
 /** What documents say of where a cluster is, unless they say otherwise. */
 const USUAL_ADDRESS = `127.0.0.1:${DEFAULT_PORT}`;
 const USUAL_HTTP_ADDRESS = `127.0.0.1:${DEFAULT_HTTP_PORT}`;
+const USUAL_REDIS_CLI = `redis-cli -p ${DEFAULT_PORT + REDIS_OFFSET}`;
 /** Languages that are run: by a shell, compiled for Node, and by python3. */
 const RUN = ['sh', 'ts', 'python'];
 /** Languages that are only looked at. A block says one, so that none hides from here. */
@@ -52,7 +53,8 @@ describe('the blocks of the documents', function () {
     if (!RUN.includes(block.language) || block.reason !== undefined) continue;
     it(`run: ${block.page}:${block.line}`, async function () {
       // Every other command of a block comes with the package, or with a shell.
-      if (/^ *curl /m.test(block.text) && spawnSync('curl', ['--version']).error !== undefined) this.skip();
+      const tools = block.text.match(/(?<=^ *)(curl|redis-cli)(?= )/gm) ?? [];
+      if (tools.some((tool) => spawnSync(tool, ['--version']).error !== undefined)) this.skip();
       if (block.language === 'python' && spawnSync('python3', ['--version']).status !== 0) this.skip();
       const { code, out, talk } = await runBlock(block);
       expect(code, `${block.text}\n--- it said:\n${out}${talk}`).to.equal(0);
@@ -66,7 +68,8 @@ describe('the blocks of the documents', function () {
 
   function runShell({ text, page }: Block & { readonly page: string }): Promise<Outcome> {
     const folder = IN_REPOSITORY.includes(page) ? projectRoot : stranger.folder;
-    const command = text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress);
+    // With -e, redis-cli exits with 1 after an error reply.
+    const command = text.replaceAll(USUAL_HTTP_ADDRESS, stranger.httpAddress).replaceAll(USUAL_REDIS_CLI, `redis-cli -e -p ${stranger.redisPort}`);
     return stranger.run('sh', ['-c', `cd '${folder}'\n${PRELUDE}${command}`], { SEQSVR_ENDPOINTS: stranger.address });
   }
 

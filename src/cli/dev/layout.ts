@@ -12,7 +12,8 @@ export const CONSOLE = 'console';
 const CONSOLE_OFFSET = 9;
 /** The listener name of the supervisor's gateway for Redis' protocol. */
 export const REDIS = 'redis';
-const REDIS_OFFSET = 8;
+/** How far the Redis port lies above the cluster's port. */
+export const REDIS_OFFSET = 8;
 /** The preferred port of the HTTP proxy when the gRPC proxy listens on DEFAULT_PORT. */
 export const DEFAULT_HTTP_PORT = DEFAULT_PORT + HTTP_PROXY_OFFSET;
 export const DEFAULT_STORES = 3;
