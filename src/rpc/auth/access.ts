@@ -40,6 +40,8 @@ const STATUS: Rule = { roles: ['admin', 'monitor', 'store'], isAudited: false };
 const CHANGE: Rule = { roles: ['admin'], isAudited: true };
 /** A store transfers leadership before it stops. This grants it no new power, since it could simply stop sending. */
 const TRANSFER: Rule = { roles: ['admin', 'store'], isAudited: true };
+/** A snapshot exports the entire state. A store already has that state, so its machine needs no admin key for backups. */
+const EXPORT: Rule = { roles: ['admin', 'store'], isAudited: true };
 const ANYONE: Rule = { roles: 'anyone', isAudited: false };
 
 /** The rule of every method, by gRPC path. A method that is not listed is denied to all callers. */
@@ -74,9 +76,8 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'RaiseLevel',
     'HoldLevel',
     'DisarmAlarms',
-    // A snapshot changes nothing, but it exports the entire state.
-    'SaveSnapshot',
   ]),
+  ...rows('seqsvr.v1.AdminService', EXPORT, ['SaveSnapshot']),
   ...rows('seqsvr.v1.PlacementService', READ, ['GetArbiter', 'GetHistory', 'GetRouteHistory', 'DiffRoutes', 'ListSections', 'GetSets']),
   ...rows('seqsvr.v1.AdminService', TRANSFER, ['TransferLeader']),
   ...rows('seqsvr.v1.PlacementService', CHANGE, [

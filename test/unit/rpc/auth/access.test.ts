@@ -19,7 +19,7 @@ const MAY: Readonly<Record<Role, RegExp>> = {
   client: /^(SeqService\/|RouteService\/|Health\/)/,
   gateway: /^(SeqService\/|RouteService\/|Health\/)/,
   alloc: /^(SeqService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
-  store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader)$|RouteService\/|Health\/)/,
+  store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot)$|RouteService\/|Health\/)/,
   admin: /^(SeqService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,
   monitor: /^(RouteService\/|AdminService\/(GetStatus|ListMembers)$|PlacementService\/(Get|List|Diff)|Health\/)/,
 };
