@@ -4,10 +4,11 @@ import { KeyObject, webcrypto, X509Certificate as NodeCertificate } from 'node:c
 import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
 import { dateOf } from '../../base/clock.js';
-import { SeqError } from '../../base/errors.js';
+import { SeqError, show } from '../../base/errors.js';
 import type { Random } from '../../base/random.js';
 import { type Principal, uriOf } from '../../rpc/auth/access.js';
-import { isRoot, readCertificates, readPrivateKeys } from '../../rpc/auth/tls-material.js';
+import { chainFrom, isRoot, readCertificates, readPrivateKeys, showName } from '../../rpc/auth/tls-material.js';
+import { rejectedUses, tryHandshake } from './handshake.js';
 
 /** A certificate and its private key, both PEM. */
 export interface KeyedCertificate {
@@ -62,7 +63,23 @@ export async function makeCa(options: { readonly name: string; readonly validity
 }
 
 /**
- * Issues a leaf certificate, followed by any intermediates. Throws INVALID_ARGUMENT if `ca` is not a CA or does not
+ * Creates a leaf certificate and has OpenSSL verify it for each of its uses, under the certificates in `ca`. Throws
+ * INVALID_ARGUMENT as makeLeaf() does, or if a constraint or the validity period of a CA rules the certificate out.
+ */
+export async function issueLeaf(request: LeafRequest): Promise<KeyedCertificate> {
+  const leaf = await makeLeaf(request);
+  const { certificates } = readCertificates(request.ca.cert);
+  const chain = certificates.slice(0, 1).flatMap((signer) => chainFrom(signer, certificates));
+  // Trust only the top of the chain, so that the constraints of every CA apply. The root itself may be absent.
+  const result = await tryHandshake({ ...leaf, ca: chain.at(-1)?.text ?? '' }, { allowPartialTrustChain: true });
+  const [use] = rejectedUses(result, request);
+  if (use === undefined) return leaf;
+  const names = [...request.hosts, uriOf(request.principal)].join(', ');
+  throw invalid(`nothing was written: under this CA, OpenSSL would reject the certificate for ${names} as ${use}`);
+}
+
+/**
+ * Creates a leaf certificate, followed by any intermediates. Throws INVALID_ARGUMENT if `ca` is not a CA or does not
  * match its key, or if a host is invalid.
  */
 export async function makeLeaf({ ca, principal, hosts, isServer, validity, random }: LeafRequest): Promise<KeyedCertificate> {
@@ -111,7 +128,9 @@ async function readCa({ cert, key }: KeyedCertificate): Promise<Signer> {
   const found = readPrivateKeys(key);
   if ('problem' in found) throw invalid(`the root's key must be PEM: ${found.problem}`);
   const [{ key: signer }] = found.keys;
-  if (!issuer.certificate.ca) throw invalid('the certificate to sign with must be a root or intermediate CA');
+  if (!issuer.certificate.ca)
+    throw invalid('the certificate to sign with must be a root or intermediate CA whose key usage allows signing certificates');
+  if (showName(issuer.certificate.subject) === '') throw invalid('the certificate to sign with must have a subject, which names the issuer');
   if (!issuer.certificate.checkPrivateKey(signer)) throw invalid("the root's certificate and key do not belong together");
   const parsed = new x509.X509Certificate(issuer.certificate.raw);
   const intermediates = certificates.filter(({ certificate }) => !isRoot(certificate));
@@ -149,8 +168,17 @@ function altNameOf(host: string): { readonly type: 'ip' | 'dns'; readonly value:
   if (isIP(host) === 4) return { type: 'ip', value: host };
   // URL normalises an IPv6 address to hex groups, even if it ends in dotted IPv4 notation.
   if (isIP(host) === 6) return { type: 'ip', value: new URL(`http://[${host}]`).hostname.slice(1, -1) };
-  if (!/^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$/.test(host)) throw invalid(`a host must be a name or an address, got '${host}'`);
+  if (!/^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$/.test(host))
+    throw invalid(`a host must be a name or an address, got ${show(host)}: ${faultOf(host)}`);
   return { type: 'dns', value: host };
+}
+
+/** Says why a certificate cannot hold this host name (RFC 5280, 4.2.1.6). */
+function faultOf(host: string): string {
+  if (host.includes('_')) return "a name in a certificate must not contain an underscore (RFC 5280); use the IP address, or a name with '-' instead";
+  if (/[:/[]/.test(host)) return 'give the host alone, without a port, a scheme or brackets';
+  if (/\P{ASCII}/u.test(host)) return 'write an international name in its ASCII form, which begins with xn--';
+  return "a name has 1 to 253 letters, digits, '-' and '.', and begins and ends with a letter or a digit";
 }
 
 function invalid(message: string): SeqError {

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Argv } from 'yargs';
 import { type Clock, isoTime, systemClock, wallMsOf } from '../../base/clock.js';
@@ -10,7 +10,7 @@ import { EXIT } from '../../daemon/exit.js';
 import { readPemFile } from '../../daemon/tls-files.js';
 import { parseName } from '../../model/ids.js';
 import { principalOfAltNames, type Role } from '../../rpc/auth/access.js';
-import { readCertificates } from '../../rpc/auth/tls-material.js';
+import { chainFrom, type PemCertificate, readCertificates, showName } from '../../rpc/auth/tls-material.js';
 import type { KeyedCertificate, Validity } from '../cert/x509.js';
 import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
 import { CONNECTION_OPTIONS, type ConnectionFlags, parseFormat, parseInteger } from '../connection.js';
@@ -191,18 +191,22 @@ export async function createCa({ name, days, out, output: format }: CreateArgs, 
   return writeCertificate(created, { name: 'ca', out, format }, output);
 }
 
-/** `seqctl cert create-node` and `create-client` create a certificate signed by a CA. */
+/**
+ * `seqctl cert create-node` and `create-client` create a certificate signed by a CA. Throws INVALID_ARGUMENT, without
+ * writing anything, if the certificate would outlast the CA or OpenSSL would reject it.
+ */
 export async function createLeaf(args: LeafArgs, output: Output): Promise<number> {
   const { role, hosts, isServer, out, output: format } = args;
   const name = parseName(args.name, '--name');
   const ca = { cert: readPemFile(args.caCert), key: readPemFile(args.caKey) };
   const validity = validityOf(args.days, systemClock);
   const caEndMs = expiryMsOf(args.caCert);
+  if (caEndMs <= systemClock.wallMs()) throw new SeqError('INVALID_ARGUMENT', `the CA in ${args.caCert} expired at ${isoTime(caEndMs)}`);
   if (validity.toMs > caEndMs) {
     throw new SeqError('INVALID_ARGUMENT', `--days ${args.days} outlasts the CA, which expires at ${isoTime(caEndMs)}`);
   }
-  const { makeLeaf } = await import('../cert/x509.js');
-  const created = await makeLeaf({ ca, principal: { role, name }, hosts, isServer, validity, random: systemRandom });
+  const { issueLeaf } = await import('../cert/x509.js');
+  const created = await issueLeaf({ ca, principal: { role, name }, hosts, isServer, validity, random: systemRandom });
   return writeCertificate(created, { name, out, format }, output);
 }
 
@@ -213,8 +217,11 @@ export function defaultDays({ role, caCert }: Pick<LeafArgs, 'role' | 'caCert'>,
   return Math.max(CLIENT_DAYS, Math.min(NODE_DAYS, caDays));
 }
 
+/** When the first CA of the file expires, or a CA above it if that is earlier. */
 function expiryMsOf(file: string): number {
-  return wallMsOf(certificatesOf(file)[0]?.validTo ?? '');
+  const certificates = certificatesOf(file);
+  const chain = certificates.slice(0, 1).flatMap((signer) => chainFrom(signer, certificates));
+  return Math.min(...chain.map(({ certificate }) => wallMsOf(certificate.validTo)));
 }
 
 /** `seqctl cert inspect FILE...`. Exits with 4 if a certificate is not valid now or expires within `warnDays`. */
@@ -223,7 +230,7 @@ export function inspectCerts(
   output: Output,
 ): number {
   const rows = args.files.flatMap((file) =>
-    certificatesOf(file).map((certificate) => certificateRow(certificate, { file, nowMs: systemClock.wallMs(), warnDays: args.warnDays })),
+    certificatesOf(file).map(({ certificate }) => certificateRow(certificate, { file, nowMs: systemClock.wallMs(), warnDays: args.warnDays })),
   );
   print(output, args.output, { kind: 'Certificates', body: { certificates: rows }, table: renderTable(COLUMNS, rows, args.output) });
   for (const { file, name, subject, state, validTo } of rows) {
@@ -233,10 +240,10 @@ export function inspectCerts(
 }
 
 /** Reads all certificates of a file, in order. Throws INVALID_ARGUMENT if there is none or one is malformed. */
-function certificatesOf(file: string): X509Certificate[] {
+function certificatesOf(file: string): readonly PemCertificate[] {
   const { certificates, problems } = readCertificates(readPemFile(file));
   if (problems.length > 0) throw new SeqError('INVALID_ARGUMENT', `${file}: ${problems.join('; ')}`);
-  return certificates.map(({ certificate }) => certificate);
+  return certificates;
 }
 
 function validityOf(days: number, clock: Clock): Validity {
@@ -251,12 +258,15 @@ function writeCertificate(
 ): number {
   const { name, out, format } = how;
   const [cert, key] = [join(out, `${name}.crt`), join(out, `${name}.key`)];
+  let isKeyWritten = false;
   try {
     mkdirSync(out, { recursive: true });
     // Never overwrite a key that may be in use. Write the key first, because a certificate is useless without it.
     writeFileSync(key, created.key, { mode: 0o600, flag: 'wx' });
+    isKeyWritten = true;
     writeFileSync(cert, created.cert, { flag: 'wx' });
   } catch (cause) {
+    if (isKeyWritten) rmSync(key);
     throw new SeqError('INVALID_ARGUMENT', `cannot create ${cert} and ${key}: ${messageOf(cause)}`, { cause });
   }
   const { role, validTo } = certificateRow(new X509Certificate(created.cert), { file: cert, nowMs: 0, warnDays: 0 });
@@ -267,6 +277,7 @@ function writeCertificate(
 /** One row of `seqctl cert inspect`. */
 export interface CertificateRow {
   readonly file: string;
+  /** '' if the certificate has only alternative names. */
   readonly subject: string;
   readonly issuer: string;
   readonly isCa: boolean;
@@ -290,8 +301,8 @@ export function certificateRow(
   const soon = toMs - nowMs < warnDays * DAY_MS ? 'ends soon' : 'good';
   return {
     file,
-    subject: certificate.subject.replaceAll('\n', ', '),
-    issuer: certificate.issuer.replaceAll('\n', ', '),
+    subject: showName(certificate.subject),
+    issuer: showName(certificate.issuer),
     isCa: certificate.ca,
     role: principal?.role,
     name: principal?.name,

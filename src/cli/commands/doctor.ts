@@ -20,7 +20,7 @@ import { CONNECTION_OPTIONS, type ConnectionFlags, type DialFiles, fromEnv, pars
 import { transportOf } from '../dial.js';
 import * as checks from '../doctor/findings.js';
 import { existingFolder, type Probes, readClocks, realProbes } from '../doctor/probes.js';
-import { checkHandshake, checkTlsSetup, tryHandshake, type TlsSetup, tlsSetupsOf } from '../doctor/tls.js';
+import { checkHandshake, checkTlsSetup, type TlsSetup, tlsSetupsOf } from '../doctor/tls.js';
 import { ATTEMPT_LIMIT_MS, fetchTable, inspectCluster } from '../inspect.js';
 import { type Format, type Output, print, renderTable } from '../output.js';
 import type { Streams } from '../terminal.js';
@@ -205,7 +205,7 @@ async function examineTls(use: TlsSetup, nowMs: number): Promise<Finding[]> {
   const { ca, cert, key } = texts;
   if (found.some(({ verdict }) => verdict === 'fail') || cert === undefined || key === undefined) return found;
   try {
-    const refusals = checkHandshake(use, await tryHandshake({ ca, cert, key }));
+    const refusals = await checkHandshake(use, { ca, cert, key });
     return refusals.length > 0 ? refusals : found;
   } catch (error) {
     if (!SeqError.is(error)) throw error;

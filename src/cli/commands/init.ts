@@ -370,19 +370,19 @@ async function initTls(nodes: readonly InitFile[], { random, nowMs }: { readonly
       `with --tls no node may be called ${ROOTS} or ${ADMIN}: these are folders of certificates; got ${taken.name}`,
     );
   // Loaded on demand, because only --tls needs the X.509 library.
-  const { makeCa, makeLeaf } = await import('../cert/x509.js');
+  const { makeCa, issueLeaf } = await import('../cert/x509.js');
   const rootOf = (name: string): Promise<KeyedCertificate> => makeCa({ name: `seqsvr-${name}`, validity: validityFrom(nowMs, CA_DAYS), random });
   const [callers, peers] = [await rootOf('callers'), await rootOf('peers')];
   const files = [...pair(join(ROOTS, 'callers', 'ca'), callers), ...pair(join(ROOTS, 'peers', 'ca'), peers)];
   for (const { name, role, address } of nodes) {
     const hosts = [...new Set([splitAddress(address).host.replace(/^\[(.*)\]$/, '$1'), ...LOCAL_HOSTS])];
     const issue = (ca: KeyedCertificate): Promise<KeyedCertificate> =>
-      makeLeaf({ ca, principal: { role, name }, hosts, isServer: true, validity: validityFrom(nowMs, NODE_DAYS), random });
+      issueLeaf({ ca, principal: { role, name }, hosts, isServer: true, validity: validityFrom(nowMs, NODE_DAYS), random });
     files.push(...folderOf(name, name, callers, await issue(callers)));
     if (role === 'store') files.push(...folderOf(join(name, 'peers'), name, peers, await issue(peers)));
   }
   const principal = { role: 'admin', name: ADMIN } as const;
-  const admin = await makeLeaf({ ca: callers, principal, hosts: [], isServer: false, validity: validityFrom(nowMs, NODE_DAYS), random });
+  const admin = await issueLeaf({ ca: callers, principal, hosts: [], isServer: false, validity: validityFrom(nowMs, NODE_DAYS), random });
   return [...files, ...folderOf(ADMIN, ADMIN, callers, admin)];
 }
 

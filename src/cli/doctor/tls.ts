@@ -1,13 +1,13 @@
 import type { X509Certificate } from 'node:crypto';
-import { duplexPair } from 'node:stream';
-import { connect } from 'node:tls';
+import { isIP } from 'node:net';
 import type { NodeConfig } from '../../config/config.js';
 import type { Finding, DoctorResult } from '../../daemon/alarms.js';
 import { EXPIRES_SOON_MS } from '../../daemon/tls-files.js';
 import { splitAddress } from '../../model/address.js';
 import { type Principal, principalOfAltNames, uriOf } from '../../rpc/auth/access.js';
 import { isRoot, readCertificates, readPrivateKeys, type TlsMaterial } from '../../rpc/auth/tls-material.js';
-import { TlsAcceptor, TlsIdentity } from '../../rpc/auth/tls.js';
+import { TlsIdentity } from '../../rpc/auth/tls.js';
+import { rejectedUses, tryHandshake } from '../cert/handshake.js';
 import { type CertificateRow, certificateRow } from '../commands/cert.js';
 
 /** The maximum length of a certificate chain. A longer one is a misconfiguration or a cycle. */
@@ -101,59 +101,19 @@ export function checkTlsSetup(setup: TlsSetup, texts: TlsTexts, nowMs: number): 
   return [{ check: 'tls', verdict: 'ok', what, todo: '' }];
 }
 
-/** OpenSSL's verification errors, e.g. 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'. A field is `undefined` on success. */
-export interface HandshakeResult {
-  /** The error when the certificate is presented by a client. */
-  readonly asCaller: string | undefined;
-  /** The error when the certificate is presented by a server. */
-  readonly asServer: string | undefined;
-}
-
 /**
- * Performs an in-memory handshake with the same files on both ends. Verification fails here just as it would between
- * two machines. Throws INVALID_ARGUMENT if the files cannot be loaded.
+ * Reports OpenSSL's errors from a trial handshake, which catches problems that the static checks miss. Throws
+ * INVALID_ARGUMENT if the files cannot be loaded.
  */
-export async function tryHandshake(material: Required<TlsMaterial>): Promise<HandshakeResult> {
-  const identity = new TlsIdentity(material);
-  const [clientEnd, serverEnd] = duplexPair();
-  let acceptor: TlsAcceptor | undefined;
-  try {
-    const asCaller = new Promise<string | undefined>((resolve) => {
-      acceptor = new TlsAcceptor({ identity, isCertificateRequired: true, protocols: ['h2'], admit: () => resolve(undefined), onRefused: resolve });
-    });
-    acceptor?.accept(serverEnd);
-    const client = connect({
-      socket: clientEnd,
-      secureContext: identity.context,
-      ALPNProtocols: ['h2'],
-      // The verification result is read below. Names are checked separately, by checkNames().
-      rejectUnauthorized: false,
-      checkServerIdentity: () => undefined,
-    });
-    const asServer = new Promise<string | undefined>((resolve) => {
-      client.once('secureConnect', () => resolve(client.authorized ? undefined : String(client.authorizationError)));
-      client.on('error', (error) => resolve(error.message));
-    });
-    return { asCaller: await asCaller, asServer: await asServer };
-  } finally {
-    acceptor?.close();
-    clientEnd.destroy();
-    serverEnd.destroy();
-  }
-}
-
-/** Reports OpenSSL's errors from a trial handshake, which catches problems that the static checks miss. */
-export function checkHandshake(setup: TlsSetup, { asCaller, asServer }: HandshakeResult): Finding[] {
-  const refusals = [
-    { error: asCaller, rejected: 'a client certificate' },
-    // A command-line client never acts as a server.
-    { error: setup.host === undefined ? undefined : asServer, rejected: 'a server certificate' },
-  ];
-  return refusals.flatMap(({ error, rejected }) => {
-    if (error === undefined) return [];
-    const what = `peers that trust ${nameOf(setup, 'ca')} reject ${nameOf(setup, 'cert')} as ${rejected}: ${error}`;
-    return [{ check: 'tls', verdict: 'fail', what, todo: "issue a new certificate, for example with 'seqctl cert'" }];
-  });
+export async function checkHandshake(setup: TlsSetup, files: Required<TlsMaterial>): Promise<Finding[]> {
+  const result = await tryHandshake(new TlsIdentity(files).material);
+  // A command-line client never acts as a server.
+  return rejectedUses(result, { isServer: setup.host !== undefined }).map((use) => ({
+    check: 'tls',
+    verdict: 'fail',
+    what: `peers that trust ${nameOf(setup, 'ca')} reject ${nameOf(setup, 'cert')} as ${use}`,
+    todo: "issue a new certificate, for example with 'seqctl cert'",
+  }));
 }
 
 /** Findings name the config key or the flag, never a path. */
@@ -213,7 +173,7 @@ function checkNames(leaf: X509Certificate, setup: TlsSetup, report: Report): voi
       `${nameOf(setup, 'cert')} was issued to ${owner.role} ${owner.name}, but this node is ${setup.owner.role} ${setup.owner.name}: stores refuse it`,
       `issue a certificate with the URI ${uriOf(setup.owner)}`,
     );
-  if (setup.host !== undefined && leaf.checkHost(setup.host) === undefined && leaf.checkIP(setup.host) === undefined)
+  if (setup.host !== undefined && (isIP(setup.host) === 0 ? leaf.checkHost(setup.host) : leaf.checkIP(setup.host)) === undefined)
     report(
       'fail',
       `${nameOf(setup, 'cert')} does not name ${setup.host}, the advertised host of this node, so peers reject it`,

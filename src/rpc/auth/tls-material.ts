@@ -32,7 +32,7 @@ export function usableMaterial({ ca, cert, key }: TlsMaterial): UsableMaterial {
   const rootless = hasRoot
     ? []
     : roots.slice(0, 1).map(({ certificate: { subject, issuer } }) => {
-        return `no root certificate found: ${quoteName(subject)} is signed by ${quoteName(issuer)}, which is missing`;
+        return `no root certificate found: '${showName(subject)}' is signed by '${showName(issuer)}', which is missing`;
       });
   const own = cert === undefined || key === undefined ? undefined : ownMaterial(cert, key);
   // Never reduce the roots to an empty string, because Node would then trust its built-in public roots.
@@ -96,17 +96,25 @@ function readPrivateKey({ label, text }: PemBlock): PemKey | { readonly problem:
 
 /** Orders a chain so that each certificate precedes its issuer. */
 function orderChain(leaf: PemCertificate, certificates: readonly PemCertificate[]): readonly PemCertificate[] {
-  const chain = [leaf];
-  for (let last = leaf; ; ) {
+  const chain = chainFrom(leaf, certificates);
+  return [...chain, ...certificates.filter((each) => !chain.includes(each))];
+}
+
+/** Returns `first`, its issuer, that one's issuer and so on, as far as `certificates` has them. */
+export function chainFrom(first: PemCertificate, certificates: readonly PemCertificate[]): readonly PemCertificate[] {
+  const chain = [first];
+  for (let last = first; !isRoot(last.certificate); ) {
     const next = certificates.find((each) => !chain.includes(each) && last.certificate.checkIssued(each.certificate));
-    if (next === undefined) return [...chain, ...certificates.filter((each) => !chain.includes(each))];
+    if (next === undefined) break;
     chain.push(next);
     last = next;
   }
+  return chain;
 }
 
-function quoteName(name: string): string {
-  return `'${name.replaceAll('\n', ', ')}'`;
+/** Formats a subject or an issuer on one line. Node gives `undefined` for an empty name, although its types say string. */
+export function showName(name: string | undefined): string {
+  return name?.replaceAll('\n', ', ') ?? '';
 }
 
 export function invalidMaterial(reason: string, cause?: unknown): SeqError {

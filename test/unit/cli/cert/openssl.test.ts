@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { expect } from 'chai';
 import { systemRandom as random } from '../../../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../../../src/cli/cert/x509.js';
-import { tryHandshake } from '../../../../src/cli/doctor/tls.js';
+import { tryHandshake } from '../../../../src/cli/cert/handshake.js';
 import { readPemFile } from '../../../../src/daemon/tls-files.js';
 import { DAY_MS, nowMs } from '../../rpc/certificates.js';
 import { errorOf } from '../../rpc/fixture.js';

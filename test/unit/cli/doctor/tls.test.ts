@@ -52,6 +52,11 @@ describe('the TLS checks of doctor', () => {
     });
   }
 
+  it('fails for a certificate that lacks the host name of the node', () => {
+    const [finding] = checkTlsSetup({ ...USE, host: 'a1.example' }, GOOD, nowMs);
+    expect(finding?.what).to.include('tls.cert does not name a1.example');
+  });
+
   it('follows the certificates between a node and its root, in whichever order', () => {
     // A root that may sign no other root signs none; one that is given as between its own leaf and itself is passed over.
     expect(checkTlsSetup(USE, { ...GOOD, cert: own.cert + strangers.cert + root.cert }, nowMs)[0]?.verdict).to.equal('ok');
