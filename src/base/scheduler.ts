@@ -4,6 +4,12 @@ import type { Clock } from './clock.js';
 export type TurnBudget = { readonly tasksPerTurn: number } | { readonly msPerTurn: number };
 
 /**
+ * Watching for the next turn costs as much as a small task. A time budget therefore ignores the tasks that start this
+ * soon after the start of an earlier turn, which proves that the present turn is still short.
+ */
+export const UNCHARGED_MS = 0.25;
+
+/**
  * Spreads work over turns of the event loop, so that timers and other connections are served in between.
  *
  * Tasks of one flow (such as a remote address) run in order, and flows are served round-robin. A quiet caller
@@ -19,7 +25,7 @@ export class FairQueue {
   /** Tasks that were started in this turn. */
   #startedCount = 0;
   /** When the first task of this turn started. */
-  #turnStartMs = 0;
+  #turnStartMs = Number.NEGATIVE_INFINITY;
   #isScheduled = false;
 
   constructor(clock: Pick<Clock, 'nowMs' | 'defer'>, budget: TurnBudget) {
@@ -32,11 +38,17 @@ export class FairQueue {
     return this.#waitingCount;
   }
 
+  /** Whether no task was charged to this turn, and none waits. */
+  get isIdle(): boolean {
+    return !this.#isScheduled;
+  }
+
   /**
    * Charges one task to this turn and returns true if the budget allows it. Otherwise the caller should `enqueue` the task.
    * A caller that has just read the clock passes `nowMs` to save another reading.
    */
   tryStart(nowMs?: number): boolean {
+    if (this.isIdle && nowMs !== undefined && nowMs - this.#turnStartMs < UNCHARGED_MS) return true;
     this.#schedule();
     return this.#charge(nowMs);
   }

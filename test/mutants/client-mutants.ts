@@ -233,8 +233,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('late-reply-of-a-former-stream', {
     rule: 'a late reply never satisfies another call: a stream that was given up is not heard any more',
     file: 'client/transport/stream.ts',
-    from: 'isInUse() && this.#replies.run(() => isInUse() && this.#onReply(reply))',
-    to: 'this.#replies.run(() => this.#onReply(reply))',
+    from: 'isInUse() && this.#onMessage(reply)',
+    to: 'this.#onMessage(reply)',
     test: ['client/transport/stream.test.ts', 'drops a late answer of a stream that was given up'],
   }),
   mutant('frame-of-nobody', {
@@ -257,6 +257,13 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     from: '&& this.#unansweredCount < FRAMES_IN_FLIGHT',
     to: '',
     test: ['client/transport/stream.test.ts', 'has no more frames on the way than FRAMES_IN_FLIGHT'],
+  }),
+  mutant('small-frame-held-for-ever', {
+    rule: 'a frame that waits at the server holds back the next one only briefly',
+    file: 'client/transport/stream.ts',
+    from: 'nowMs + HOLD_MAX_MS',
+    to: 'Infinity',
+    test: ['client/transport/stream.test.ts', 'sends them after HOLD_MAX_MS if no reply arrives'],
   }),
   mutant('full-stream-written-to', {
     rule: 'style 29: what a stream does not take is not written',
@@ -282,8 +289,8 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('full-for-ever', {
     rule: 'a new stream has room, whatever the one before had',
     file: 'client/transport/stream.ts',
-    from: 'this.#stream = undefined; this.#isFull = false; this.#unansweredCount = 0;',
-    to: 'this.#stream = undefined; this.#unansweredCount = 0;',
+    from: 'this.#stream = undefined; this.#isFull = false;',
+    to: 'this.#stream = undefined;',
     test: ['client/transport/stream.test.ts', 'writes to the next stream at once when the one before broke while it was full'],
   }),
   mutant('sent-operations-leave-the-line-twice', {
@@ -296,7 +303,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   mutant('client-counts-frames-of-a-former-stream', {
     rule: 'a new stream has room, whatever was unheard on the one before',
     file: 'client/transport/stream.ts',
-    from: 'this.#isFull = false; this.#unansweredCount = 0;',
+    from: 'this.#isFull = false; this.#countUnanswered(-this.#unansweredCount);',
     to: 'this.#isFull = false;',
     test: ['client/transport/stream.test.ts', 'fails what was on a broken stream as one attempt'],
   }),

@@ -18,6 +18,7 @@ import type { OrderChecker } from '../order-checker.js';
 import type { CallScope } from '../retry.js';
 import { type AttemptEvents, ReplyValidator } from '../routing/reply-validator.js';
 import type { RoutingCache, Target } from '../routing/table.js';
+import { FlushScheduler } from './flush-scheduler.js';
 import type { FrameOp } from './operations.js';
 import { Batch, BatchRequest, idHighOf, idLowOf, type Items, sectionOf, SingleRequest } from './request.js';
 import { OperationStream } from './stream.js';
@@ -57,6 +58,7 @@ export class Attempts {
   readonly #events: AttemptEvents;
   readonly #setsVersion: () => number;
   readonly #validator: ReplyValidator;
+  readonly #scheduler: FlushScheduler;
   /** `undefined` if tracing is disabled. */
   readonly #tracing = Tracing.find();
   /** The streams to each address, by lane. */
@@ -82,6 +84,7 @@ export class Attempts {
     this.#cache = options.cache;
     this.#clock = options.clock;
     this.#events = options.events;
+    this.#scheduler = new FlushScheduler(options.clock);
     this.#setsVersion = options.setsVersion ?? (() => 0);
     this.#validator = new ReplyValidator({ ...options, onMoved: () => this.#redirectQueued() });
   }
@@ -205,6 +208,7 @@ export class Attempts {
       channel: () => this.#pool.to(address),
       clock: this.#clock,
       handler: this.#validator.handlerFor(address, hasKeys),
+      scheduler: this.#scheduler,
       strict,
       hasKeys,
     }));

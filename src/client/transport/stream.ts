@@ -1,4 +1,4 @@
-import { type Clock, inMicrotask } from '../../base/clock.js';
+import type { Clock } from '../../base/clock.js';
 import { SeqError } from '../../base/errors.js';
 import { FairQueue } from '../../base/scheduler.js';
 import type { UnderWay } from '../../base/under-way.js';
@@ -11,6 +11,7 @@ import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js
 import { ClientMessages, type MessageWriter } from '../../rpc/message-stream.js';
 import { protocolError } from '../errors.js';
 import { ATTEMPT_MAX_MS } from '../retry.js';
+import type { FlushScheduler } from './flush-scheduler.js';
 import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.js';
 
 /**
@@ -20,6 +21,13 @@ import { type Floors, type AnswerValidator, type Ops, SentFrame } from './frame.
 export const FRAMES_IN_FLIGHT = 2;
 /** This many queued operations are sent immediately if the stream has capacity. Fewer wait for the end of the turn. */
 export const FLUSH_THRESHOLD_OPS = 128;
+/**
+ * A frame with fewer operations is small. A message costs both ends as much as dozens of operations, so one small frame
+ * does not follow another that is unanswered, and the queue fills meanwhile (Nagle's algorithm, RFC 896).
+ */
+export const SMALL_FRAME_OPS = 32;
+/** The longest that a small frame holds back the next. Older servers do not acknowledge a frame that must wait. */
+export const HOLD_MAX_MS = 20;
 /** The timeout sent to the server. It is below ATTEMPT_MAX_MS so that the server replies before the client gives up. */
 const SERVER_TIMEOUT_MS = 900;
 /**
@@ -68,6 +76,7 @@ interface OperationStreamOptions {
   readonly channel: () => Pick<Channel, 'duplexStream' | 'errorOf' | 'unanswered'>;
   readonly clock: Clock;
   readonly handler: ReplyHandler;
+  readonly scheduler: FlushScheduler;
   readonly strict: boolean;
   /** Whether the stream carries keys instead of uids. Default false. */
   readonly hasKeys?: boolean;
@@ -90,6 +99,8 @@ export class OperationStream {
   #lastReplyAtMs = Number.NEGATIVE_INFINITY;
   /** Frames without any reply. */
   #unansweredCount = 0;
+  /** When the last frame stops holding back a small one, even without a reply. */
+  #holdUntilMs = Number.NEGATIVE_INFINITY;
   #isFull = false;
   #isFlushScheduled = false;
   #cancelTimer: (() => void) | undefined;
@@ -171,7 +182,7 @@ export class OperationStream {
   #scheduleFlush(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
-    inMicrotask(this.#endTurn);
+    this.#options.scheduler.schedule(this.#endTurn, this.#unansweredCount);
   }
 
   readonly #endTurn = (): void => {
@@ -180,9 +191,19 @@ export class OperationStream {
   };
 
   #flush(): void {
-    while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed) this.#sendFrame(OPS_PER_FRAME_MAX);
-    if (this.isWaiting) this.#queue.advance(this.#options.clock.nowMs());
-    this.#armTimer(this.#queue.deadlineMs);
+    while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed && !this.#isHeld()) this.#sendFrame(OPS_PER_FRAME_MAX);
+    if (!this.isWaiting) return;
+    this.#queue.advance(this.#options.clock.nowMs());
+    this.#armTimer(Math.min(this.#queue.deadlineMs, this.#canSend() ? this.#holdUntilMs : Number.POSITIVE_INFINITY));
+  }
+
+  #isHeld(): boolean {
+    return this.#unansweredCount > 0 && this.#queue.opCount < SMALL_FRAME_OPS && this.#options.clock.nowMs() < this.#holdUntilMs;
+  }
+
+  #countUnanswered(change: number): void {
+    this.#unansweredCount += change;
+    this.#options.scheduler.unansweredCount += change;
   }
 
   #sendFrame(limit: number): void {
@@ -220,7 +241,9 @@ export class OperationStream {
       MESSAGE_SCRATCH,
     );
     this.#frames.set(frame.id, frame);
-    this.#unansweredCount += 1;
+    this.#countUnanswered(1);
+    // A STRICT frame waits for a quorum, which is too long to wait for twice.
+    this.#holdUntilMs = frame.opCount < SMALL_FRAME_OPS && !strict ? nowMs + HOLD_MAX_MS : Number.NEGATIVE_INFINITY;
     this.#armTimer(frame.deadlineMs);
     this.#stream ??= this.#open();
     this.#isFull = !this.#stream.messages.write(bytes);
@@ -238,7 +261,7 @@ export class OperationStream {
     const isInUse = (): boolean => this.#stream?.call === call;
     const messages = new ClientMessages(call, {
       decode: exchangeMethod.responseDeserialize,
-      onMessage: (reply) => isInUse() && this.#replies.run(() => isInUse() && this.#onReply(reply)),
+      onMessage: (reply) => isInUse() && this.#onMessage(reply),
       onDrain: () => isInUse() && this.#onDrain(),
       onEnd: () => isInUse() && this.#fail(new SeqError('UNAVAILABLE', 'the server ended the stream', { definite: false })),
     });
@@ -255,6 +278,13 @@ export class OperationStream {
     this.#flush();
   }
 
+  #onMessage(reply: OpsReply | SeqError): void {
+    const stream = this.#stream;
+    // No other reply competes with that of a lone frame, which spares it the cost of watching for the next turn.
+    if (this.#frames.size === 1 && this.#replies.isIdle) this.#onReply(reply);
+    else this.#replies.run(() => this.#stream === stream && this.#onReply(reply));
+  }
+
   #onReply(reply: OpsReply | SeqError): void {
     if (reply instanceof SeqError) return this.#fail(reply);
     const frame = this.#frames.get(reply.id);
@@ -264,7 +294,7 @@ export class OperationStream {
     const refusal = handler.onReply(reply, this.#lastReplyAtMs);
     if (refusal !== undefined) return this.#fail(refusal);
     if (reply.routing !== undefined && this.#stream !== undefined) this.#stream.isChecked = true;
-    if (frame.awaitsFirstReply) this.#unansweredCount -= 1;
+    if (frame.awaitsFirstReply) this.#countUnanswered(-1);
     try {
       frame.settle(reply, handler);
     } catch (error) {
@@ -300,7 +330,7 @@ export class OperationStream {
     const stream = this.#stream;
     this.#stream = undefined;
     this.#isFull = false;
-    this.#unansweredCount = 0;
+    this.#countUnanswered(-this.#unansweredCount);
     this.#replies.clear();
     const frames = [...this.#frames.values()];
     this.#frames.clear();
@@ -336,7 +366,7 @@ export class OperationStream {
         frame.expire(nowMs, new SeqError('TIMEOUT', 'no answer within the timeout of the call', { definite: false, attempts: 1 }), limitOf(frame));
       this.#armTimer(frame.deadlineMs);
     }
-    this.#armTimer(this.#queue.deadlineMs);
+    this.#flush();
   }
 }
 

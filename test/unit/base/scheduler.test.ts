@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect } from 'chai';
-import { FairQueue } from '../../../src/base/scheduler.js';
+import { FairQueue, UNCHARGED_MS } from '../../../src/base/scheduler.js';
 import { VirtualClock } from '../virtual-clock.js';
 
 describe('FairQueue, with flows and a time budget', () => {
@@ -21,6 +21,20 @@ describe('FairQueue, with flows and a time budget', () => {
     clock.defer(mark);
     clock.flushDeferred();
     expect(done.join(' ')).to.equal('a1 | b1 | c1 | a2 | c2 | a3 |');
+  });
+
+  it('watches for the next turn only when the last one began a while ago, and still ends a long turn', () => {
+    const clock = new VirtualClock();
+    const queue = new FairQueue(clock, { msPerTurn: 2 });
+    const startsAfter = (ms: number): boolean[] => {
+      clock.stall(ms);
+      return [queue.tryStart(clock.nowMs()), queue.isIdle];
+    };
+    expect(startsAfter(0)).to.deep.equal([true, false]);
+    clock.flushDeferred();
+    expect(startsAfter(UNCHARGED_MS / 2)).to.deep.equal([true, true]);
+    expect(startsAfter(UNCHARGED_MS / 2)).to.deep.equal([true, false]);
+    expect(startsAfter(2.1)).to.deep.equal([false, false]);
   });
 
   it('says when a turn is long enough, and does what waited in the next one for as long', () => {

@@ -1,6 +1,6 @@
 import { getEventListeners } from 'node:events';
 import { expect } from 'chai';
-import { FRAMES_IN_FLIGHT } from '../../../src/client/transport/stream.js';
+import { FRAMES_IN_FLIGHT, HOLD_MAX_MS } from '../../../src/client/transport/stream.js';
 import { expectIdle } from '../idle.js';
 import { ScriptedCluster } from './scripted-cluster.js';
 
@@ -25,7 +25,7 @@ describe('the calls of a client', () => {
 
   /** Leaves frames unanswered, so that further calls stay in the queue. */
   async function blockStream(): Promise<void> {
-    for (let frame = 0; frame < FRAMES_IN_FLIGHT; frame++) await cluster.after(cluster.client.next(50 + frame));
+    for (let frame = 0; frame < FRAMES_IN_FLIGHT; frame++) await cluster.after(cluster.client.next(50 + frame), HOLD_MAX_MS);
   }
 
   describe('with options', () => {

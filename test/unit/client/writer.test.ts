@@ -4,6 +4,7 @@ import { sleep } from '../../../src/base/clock.js';
 import { SeqError } from '../../../src/base/errors.js';
 import type { Calls } from '../../../src/client/calls.js';
 import { type CallOptions, RolledBack, type SeqClient, type StoreRecords } from '../../../src/client/client.js';
+import { HOLD_MAX_MS } from '../../../src/client/transport/stream.js';
 import { CLOSE_GRACE_MS, Writer } from '../../../src/client/writer.js';
 import { makeKeySlots } from '../../../src/model/keys.js';
 import { OP_KIND, RESULT_KIND } from '../../../src/rpc/codec/exchange.js';
@@ -94,6 +95,7 @@ describe('client/writer', () => {
     it('cancels all numbers as soon as one reserve fails, unanswered ones too', async () => {
       override = (op) => ({ 'reserve 2': refusal, 'reserve 101': 'lost' as const })[op];
       expect(await cluster.after(writeMany([1, 2, FAR]))).to.include({ code: 'OUT_OF_RANGE' });
+      await cluster.clock.elapse(HOLD_MAX_MS);
       expect([stored, sentOf('cancel')]).to.deep.equal([[], ['cancel 1 #1', 'cancel 101']]);
     });
 
@@ -204,7 +206,7 @@ describe('client/writer', () => {
     it('cancels an unanswered reserve', async () => {
       cluster.script = ['lost'];
       const call = writeMany([1], undefined, { signal: controller.signal });
-      await cluster.after(call, 10);
+      await cluster.after(call, HOLD_MAX_MS);
       controller.abort();
       expect(await cluster.after(call)).to.include({ code: 'ABORTED' });
       expect([stored, sent()]).to.deep.equal([[], ['reserve 1', 'cancel 1']]);
@@ -224,7 +226,7 @@ describe('client/writer', () => {
       override = (op) => (op.startsWith('reserve') ? 'lost' : undefined);
       const { signal } = controller;
       const calls = Promise.allSettled([client.uid(1).reserve({ signal }), client.uid(2).reserve({ id: 'job', signal })]);
-      await cluster.after(calls, 10);
+      await cluster.after(calls, HOLD_MAX_MS);
       controller.abort();
       await cluster.after(calls);
       expect(sentOf('cancel')).to.deep.equal(['cancel 1']);

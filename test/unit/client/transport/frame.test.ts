@@ -3,6 +3,7 @@ import { toBigInt } from '../../../../src/base/uint64.js';
 import { OrderChecker } from '../../../../src/client/order-checker.js';
 import { ReplyValidator } from '../../../../src/client/routing/reply-validator.js';
 import { RoutingCache } from '../../../../src/client/routing/table.js';
+import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.js';
 import type { AnswerValidator } from '../../../../src/client/transport/frame.js';
 import { OperationStream } from '../../../../src/client/transport/stream.js';
 import { SeededRandom } from '../../seeded-random.js';
@@ -36,6 +37,7 @@ async function historyOf(overrides: Partial<AnswerValidator>): Promise<string[]>
     channel: () => channels.to('a:1'),
     clock,
     handler: { ...validator.handlerFor('a:1'), ...overrides },
+    scheduler: new FlushScheduler(clock),
     strict: false,
   });
   let last = 2n ** 32n - 500n;

@@ -1,14 +1,18 @@
+import { setImmediate as realImmediate } from 'node:timers/promises';
 import { expect } from 'chai';
 import { SeqError } from '../../../../src/base/errors.js';
 import { ATTEMPT_MAX_MS } from '../../../../src/client/retry.js';
 import { HighWatermarks } from '../../../../src/client/routing/reply-validator.js';
+import { FlushScheduler } from '../../../../src/client/transport/flush-scheduler.js';
 import type { Ops } from '../../../../src/client/transport/frame.js';
 import {
   FRAMES_IN_FLIGHT,
   type ReplyHandler,
   OperationStream,
   FLUSH_THRESHOLD_OPS,
+  HOLD_MAX_MS,
   SLOW_SERVER_GRACE_MS,
+  SMALL_FRAME_OPS,
 } from '../../../../src/client/transport/stream.js';
 import { NO_VERSION } from '../../../../src/model/version.js';
 import { OPS_PER_FRAME_MAX } from '../../../../src/rpc/limits.js';
@@ -42,12 +46,81 @@ describe('OperationStream', () => {
   it('has no more frames on the way than FRAMES_IN_FLIGHT, and sends what came meanwhile together', async () => {
     for (let turn = 0; turn < FRAMES_IN_FLIGHT + 3; turn++) {
       fixture.send(2);
-      await fixture.turn();
+      await fixture.clock.elapse(HOLD_MAX_MS);
     }
     expect(fixture.sizes).to.deep.equal(Array.from({ length: FRAMES_IN_FLIGHT }, () => 2));
     fixture.answer(1);
     await fixture.turn();
     expect(fixture.sizes.at(-1)).to.equal(6);
+  });
+
+  describe('behind a small frame without a reply', () => {
+    beforeEach(async () => {
+      for (const count of [1, 2, 3]) {
+        fixture.send(count);
+        await fixture.turn();
+      }
+      expect(fixture.sizes).to.deep.equal([1]);
+    });
+
+    it('collects calls, and sends them together when the reply arrives', async () => {
+      fixture.answer(0);
+      await fixture.turn();
+      expect(fixture.sizes).to.deep.equal([1, 5]);
+    });
+
+    it('sends them after HOLD_MAX_MS if no reply arrives', async () => {
+      await fixture.clock.elapse(HOLD_MAX_MS - 1);
+      expect(fixture.sizes).to.deep.equal([1]);
+      await fixture.clock.elapse(1);
+      expect(fixture.sizes).to.deep.equal([1, 5]);
+    });
+
+    it('sends them as soon as they are no small frame', async () => {
+      fixture.send(SMALL_FRAME_OPS - 5);
+      await fixture.turn();
+      expect(fixture.sizes).to.deep.equal([1, SMALL_FRAME_OPS]);
+    });
+  });
+
+  it('holds back no STRICT call', async () => {
+    const strict = new Fixture({ strict: true });
+    for (const count of [1, 2]) {
+      strict.send(count);
+      await strict.turn();
+    }
+    expect(strict.sizes).to.deep.equal([1, 2]);
+  });
+
+  describe('beside a stream to another AllocSvr', () => {
+    let other: Fixture;
+    beforeEach(async () => {
+      other = new Fixture({ beside: fixture });
+      other.send(1);
+      await other.turn();
+    });
+
+    it('sends the calls of all replies of one turn together, and does not wait for a stalled AllocSvr', async () => {
+      for (const count of [1, 2]) {
+        fixture.send(count);
+        await realImmediate();
+      }
+      expect(fixture.sizes).to.deep.equal([]);
+      fixture.clock.flushDeferred();
+      expect(fixture.sizes).to.deep.equal([3]);
+    });
+
+    for (const [title, end] of Object.entries({
+      'has answered': () => other.answer(0),
+      'has failed': () => other.stream.break(new SeqError('UNAVAILABLE', 'gone')),
+    })) {
+      it(`sends a lone call before the turn ends once the other ${title}`, async () => {
+        end();
+        fixture.send(1);
+        await realImmediate();
+        expect(fixture.sizes).to.deep.equal([1]);
+      });
+    }
   });
 
   it('cuts what is more than one frame may have', async () => {
@@ -88,7 +161,7 @@ describe('OperationStream', () => {
   it('makes room for the next frame with the first reply, though some operation still waits', async () => {
     for (let turn = 0; turn < FRAMES_IN_FLIGHT + 1; turn++) {
       fixture.send(2);
-      await fixture.turn();
+      await fixture.clock.elapse(HOLD_MAX_MS);
     }
     fixture.stream.reply({ id: fixture.idOf(0), places: [1], seqs: [7n] });
     await fixture.turn();
@@ -121,7 +194,7 @@ describe('OperationStream', () => {
 
   it('looks at one reply in a turn', async () => {
     const [one] = fixture.send(1);
-    await fixture.turn();
+    await fixture.clock.elapse(HOLD_MAX_MS);
     const [two] = fixture.send(1);
     await fixture.turn();
     fixture.answer(0);
@@ -197,11 +270,11 @@ describe('OperationStream', () => {
     fixture.send(1);
     await fixture.turn();
     const sentMs = fixture.clock.nowMs();
-    await fixture.clock.elapse(10);
+    await fixture.clock.elapse(HOLD_MAX_MS);
     fixture.send(1);
     await fixture.turn();
     fixture.answer(1);
-    await fixture.clock.elapse(ATTEMPT_MAX_MS + SLOW_SERVER_GRACE_MS - 11);
+    await fixture.clock.elapse(ATTEMPT_MAX_MS + SLOW_SERVER_GRACE_MS - HOLD_MAX_MS - 1);
     expect(fixture.streams[0]?.isCancelled, 'a server that answers is only slow').to.equal(false);
     await fixture.clock.elapse(1);
     expect([fixture.streams[0]?.isCancelled, fixture.unanswered]).to.deep.equal([true, []]);
@@ -246,7 +319,7 @@ describe('OperationStream', () => {
     const late = new TestOps(1, 0, 100);
     fixture.sender.send(late);
     const [other] = fixture.send(1);
-    await fixture.turn();
+    await fixture.clock.elapse(HOLD_MAX_MS);
     fixture.stream.isFull = true;
     fixture.send(1);
     await fixture.turn();
@@ -260,15 +333,11 @@ describe('OperationStream', () => {
   });
 
   it('writes nothing while the stream is full', async () => {
-    fixture.send(1);
-    await fixture.turn();
-    fixture.stream.isFull = true;
-    fixture.send(1);
-    await fixture.turn();
+    await fixture.fill();
     fixture.answer(0);
     await fixture.turn();
     fixture.send(1);
-    await fixture.turn();
+    await fixture.clock.elapse(HOLD_MAX_MS);
     expect(fixture.sizes).to.deep.equal([1, 1]);
     fixture.stream.isFull = false;
     fixture.stream.emit('drain');
@@ -342,7 +411,8 @@ describe('OperationStream', () => {
 });
 
 class Fixture {
-  readonly clock = new VirtualClock();
+  readonly clock: VirtualClock;
+  readonly scheduler: FlushScheduler;
   readonly streams: FakeStream[] = [];
   readonly unanswered: number[] = [];
   readonly sender: OperationStream;
@@ -351,7 +421,9 @@ class Fixture {
   /** Every frame is answered by itself from now on. */
   #isServing = false;
 
-  constructor() {
+  constructor({ strict = false, beside }: { readonly strict?: boolean; readonly beside?: Fixture } = {}) {
+    this.clock = beside?.clock ?? new VirtualClock();
+    const scheduler = (this.scheduler = beside?.scheduler ?? new FlushScheduler(this.clock));
     const channels = fakeChannels(
       (stream) => {
         stream.onFrame = (frame) => this.#isServing && queueMicrotask(() => stream.answer(frame));
@@ -360,7 +432,7 @@ class Fixture {
       undefined,
       (sentMs) => this.unanswered.push(sentMs),
     );
-    this.sender = new OperationStream({ channel: () => channels.to('a:1'), clock: this.clock, handler: HANDLER, strict: false });
+    this.sender = new OperationStream({ channel: () => channels.to('a:1'), clock: this.clock, handler: HANDLER, scheduler, strict });
   }
 
   get stream(): FakeStream {
@@ -389,7 +461,7 @@ class Fixture {
   /** One operation is on the way, and nothing else will go. */
   async fill(): Promise<void> {
     this.first = this.send(1);
-    await this.turn();
+    await this.clock.elapse(HOLD_MAX_MS);
     this.stream.isFull = true;
     this.send(1);
     await this.turn();
