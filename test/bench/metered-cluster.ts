@@ -2,7 +2,7 @@ import { readFileSync, rmSync } from 'node:fs';
 import { type ClusterOptions, TestCluster } from '../jepsen/cluster.js';
 import { until } from '../jepsen/until.js';
 
-const COLLECTOR = new URL('rivals/collector.js', import.meta.url);
+const COLLECTOR = new URL('collector.js', import.meta.url);
 const COLLECT_LIMIT_MS = 30_000;
 export const CALLER_COUNT = 256;
 

@@ -1,34 +1,61 @@
 import { parseArgs } from 'node:util';
 
+export const PARTS = ['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http', 'tls', 'wire', 'turns', 'connections', 'memory', 'growth'] as const;
+export type Part = (typeof PARTS)[number];
+
 export interface BenchOptions {
+  readonly parts: readonly Part[];
+  /** The sizes of cluster that the loads run on. */
+  readonly allocs: readonly number[];
   readonly rounds: number;
-  /** The length of each measurement. The warm-up adds a third. */
+  /** The length of one load in one round. */
   readonly seconds: number;
-  /** The output file for the raw numbers. */
+  /** The file for all samples. */
   readonly json: string | undefined;
 }
 
-const ROUNDS = 5;
-const SECONDS = 3;
-/** Finishes within a minute, but is too short for publishable results. */
-const QUICK = { rounds: 2, seconds: 1 };
+const ROUNDS = 3;
+const ROUNDS_MAX = 20;
+/** A capture of the wire must fit into memory. */
+const SECONDS_MAX = 10;
+const SHAPES: readonly Part[] = ['1x1', '50x1', '50x8', '1x256'];
 
-export const USAGE = `usage: npm run bench:raft [-- --rounds N --seconds S --json FILE --quick]
-  --rounds N    how often each system is measured at each number of callers; ${ROUNDS} unless given
-  --seconds S   how long each measurement takes; ${SECONDS} unless given
-  --json FILE   writes the raw numbers there
-  --quick       ${QUICK.rounds} rounds of ${QUICK.seconds} s`;
+export const USAGE = `usage: npm run bench [-- OPTION...]
+  --only PART[,...]  ${SHAPES.join(', ')}: clients x callers each, with the Node client
+                     write: write() beside next()
+                     redis, http: those ports, at the owner and through a gateway
+                     tls: the Node client and both ports with TLS
+                     wire: latency on the wire; needs gcc, tcpdump and the privilege to capture
+                     turns: the longest turn of an AllocSvr's event loop
+                     connections, memory, growth: idle connections, a counter, ten times the size
+  --allocs 1|3       only the loads on one AllocSvr, or only those on three
+  --rounds N         how often each load is measured (default ${ROUNDS})
+  --seconds S        the length of one measurement (default 1)
+  --quick            one round, and without --only just ${SHAPES.join(', ')}
+  --json FILE        writes every round there
+The exit code is 0 if everything was measured, whether or not the goals are met; 1 if something was not; 2 for a bad option.`;
 
-/** Throws an error with a message for the user if an argument is invalid. */
-export function parseOptions(args: readonly string[]): BenchOptions {
+/** Returns undefined for --help. Throws for a bad option. */
+export function parseOptions(args: readonly string[]): BenchOptions | undefined {
+  const [text, flag] = [{ type: 'string' }, { type: 'boolean', default: false }] as const;
   const { values } = parseArgs({
     args: [...args],
-    options: { rounds: { type: 'string' }, seconds: { type: 'string' }, json: { type: 'string' }, quick: { type: 'boolean', default: false } },
+    options: { only: text, allocs: text, rounds: text, seconds: text, json: text, quick: flag, help: flag },
   });
-  const preset = values.quick ? QUICK : { rounds: ROUNDS, seconds: SECONDS };
-  const rounds = values.rounds === undefined ? preset.rounds : Number(values.rounds);
-  const seconds = values.seconds === undefined ? preset.seconds : Number(values.seconds);
-  if (!Number.isInteger(rounds) || rounds < 1 || rounds > 100) throw new Error(`--rounds must be a whole number in [1, 100], got ${values.rounds}`);
-  if (!(seconds >= 0.1 && seconds <= 600)) throw new Error(`--seconds must be in [0.1, 600], got ${values.seconds}`);
-  return { rounds, seconds, json: values.json };
+  if (values.help) return undefined;
+  const rounds = Number(values.rounds ?? (values.quick ? 1 : ROUNDS));
+  const seconds = Number(values.seconds ?? 1);
+  if (!Number.isInteger(rounds) || rounds < 1 || rounds > ROUNDS_MAX)
+    throw new Error(`--rounds must be a whole number in [1, ${ROUNDS_MAX}], got ${values.rounds}`);
+  if (!(seconds >= 0.1 && seconds <= SECONDS_MAX)) throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);
+  const allocs = [1, 3].filter((count) => values.allocs === undefined || values.allocs === String(count));
+  if (allocs.length === 0) throw new Error(`--allocs must be 1 or 3, got ${values.allocs}`);
+  const parts = values.only?.split(',').map(parsePart) ?? (values.quick ? SHAPES : PARTS);
+  return { parts, allocs, rounds, seconds, json: values.json };
+}
+
+function parsePart(name: string): Part {
+  const part = PARTS.find((known) => known === name);
+  if (part === undefined) throw new Error(`--only must name some of ${PARTS.join(', ')}, got '${name}'`);
+  return part;
 }

@@ -1,59 +1,176 @@
-import { type Goal, GOALS, isReached, type Measurement, ratioOf, type Spread, spreadOf } from './figures.js';
+import { type Goal, goalsOf, guardsOf, isMet } from './goals.js';
+import { GROWTH_FACTOR, SMALL_SIZES } from './growth.js';
+import { SHAPES, SYSTEMS } from './loads.js';
+import { markdownTable, showFixed, showRounded } from './markdown.js';
+import type { Figure, Results } from './results.js';
+import { WIRE_RATES } from './wire/latency.js';
 
-const COLUMNS = ['system', 'callers', 'commits/s (min-max)', 'p50 ms (min-max)', 'p99 ms (min-max)', 'syncs/commit'];
+const { one, three, gateway, redis, redisCluster, http2, socket, http } = SYSTEMS;
+const NOT_MEASURED = '-';
 
-/** Formats the results, the ratios and one line per goal. */
-export function report(all: readonly Measurement[]): string {
-  const callerCounts = [...new Set(all.map(({ callers }) => callers))];
-  const systems = ['ours', 'floor', 'etcd'].filter((system) => all.some((one) => one.system === system));
-  const rows = callerCounts.flatMap((callers) => systems.map((system) => rowOf(all, system, callers)));
-  const ratios = callerCounts.flatMap((callers) => systems.filter((system) => system !== 'ours').map((against) => ratioRowOf(all, callers, against)));
-  return [
-    ...aligned([COLUMNS, ...rows]),
-    '',
-    ...aligned([['ours /', 'callers', 'commits/s (min-max)', 'p50 (min-max)', 'p99 (min-max)'], ...ratios]),
-    '',
-    ...GOALS.map((goal) => goalLine(goal, ratioOf(all, goal))),
-  ].join('\n');
+interface Table {
+  readonly columns: readonly string[];
+  /** How many columns name a row. The others hold figures. */
+  readonly labelCount: number;
+  readonly rows: readonly (readonly string[])[];
 }
 
-function rowOf(all: readonly Measurement[], system: string, callers: number): readonly string[] {
-  const cells = all.filter((one) => one.system === system && one.callers === callers);
-  const of = (pick: (cell: Measurement) => number, digits: number): string => showSpread(spreadOf(cells.map(pick)), digits);
-  return [
-    system,
-    String(callers),
-    of((cell) => cell.commitsPerSecond, 0),
-    of((cell) => cell.p50Ms, 2),
-    of((cell) => cell.p99Ms, 2),
-    show(spreadOf(cells.map((cell) => cell.syncsPerCommit))?.median, 3),
+/** Returns the tables of docs/performance.md and of this folder's README.md, as they stand there. Rows without a figure are left out. */
+export function report(results: Results): string {
+  const tables: readonly (readonly [string, Table])[] = [
+    ['The Node client beside Redis', fleetTable(results)],
+    ['The cost of a lone call', floorTable(results)],
+    ['Messages and operations', costTable(results)],
+    ["Redis' protocol and HTTP", portTable(results)],
+    ['Through a gateway', gatewayTable(results)],
+    ['Latency', wireTable(results)],
+    ['Longest turns', turnTable(results)],
+    ['Memory', memoryTable(results)],
+    ['Growth', growthTable(results)],
+    ['Goals', goalTable(goalsOf(results))],
+    ['Guards', goalTable(guardsOf(results))],
   ];
+  return tables
+    .flatMap(([title, { columns, labelCount, rows }]) => {
+      const measured = rows.filter((row) => row.slice(labelCount).some((text) => text !== NOT_MEASURED));
+      return measured.length === 0 ? [] : [`## ${title}\n\n${markdownTable(columns, measured)}`];
+    })
+    .join('\n\n');
 }
 
-function ratioRowOf(all: readonly Measurement[], callers: number, against: string): readonly string[] {
-  const of = (figure: 'commitsPerSecond' | 'p50Ms' | 'p99Ms'): string => showSpread(ratioOf(all, { figure, callers, against }), 2);
-  return [against, String(callers), of('commitsPerSecond'), of('p50Ms'), of('p99Ms')];
+function fleetTable(results: Results): Table {
+  const row = (load: string, system: string, baseline: string, label: string): string[] => [
+    load,
+    label,
+    showRounded(results.median('callsPerSecond', [load, system])),
+    showTimes(results.ratio('callsPerSecond', [load, system], [load, baseline])),
+    showRounded(results.median('serverUs', [load, system])),
+    showTimes(results.ratio('serverUs', [load, system], [load, baseline])),
+    showRounded(results.median('callsPerFrame', [load, system])),
+  ];
+  return {
+    columns: ['clients × callers', 'AllocSvrs', 'calls/s', "over Redis'", 'server CPU, µs', "over Redis'", 'calls in a frame'],
+    labelCount: 2,
+    rows: [
+      ...SHAPES.map(({ name }) => row(name, one, redis, '1')),
+      ...SHAPES.map(({ name }) => row(name, three, redisCluster, '3')),
+      ...SHAPES.map(({ name }) => row(`${name}, TLS`, one, redis, '1')),
+    ],
+  };
 }
 
-function goalLine(goal: Goal, ratio: Spread | undefined): string {
-  const verdict = { true: 'PASS', false: 'MISS', undefined: 'SKIP' }[`${isReached(goal, ratio)}`];
-  return `${verdict}  ${goal.words}: ${ratio === undefined ? `${goal.against} was not measured` : showSpread(ratio, 2)}`;
+function floorTable(results: Results): Table {
+  const loads = ['1 × 1', '50 × 1'];
+  return {
+    columns: ['server CPU, µs', ...loads],
+    labelCount: 1,
+    rows: [socket, http2, redis].map((system) => [system, ...loads.map((load) => showRounded(results.median('serverUs', [load, system])))]),
+  };
 }
 
-function showSpread(spread: Spread | undefined, digits: number): string {
-  return spread === undefined ? '-' : `${show(spread.median, digits)} (${show(spread.min, digits)}-${show(spread.max, digits)})`;
+/** Solves `CPU of a call = message / calls in a frame + operation` for the loads with the emptiest and the fullest frames. */
+export function costsOf(results: Results): { readonly messageUs: number; readonly operationUs: number } {
+  const point = (load: string) => ({ us: results.median('serverUs', [load, one]), messages: 1 / results.median('callsPerFrame', [load, one]) });
+  const [lone, full] = [point('50 × 1'), point('1 × 256')];
+  const messageUs = (lone.us - full.us) / (lone.messages - full.messages);
+  return { messageUs, operationUs: full.us - messageUs * full.messages };
 }
 
-function show(value: number | undefined, digits: number): string {
-  return value === undefined ? '-' : value.toLocaleString('en', { minimumFractionDigits: digits, maximumFractionDigits: digits });
+function costTable(results: Results): Table {
+  const { messageUs, operationUs } = costsOf(results);
+  return {
+    columns: ['what', 'server CPU, µs'],
+    labelCount: 1,
+    rows: [
+      ['A message and its reply', showRounded(messageUs)],
+      ['Each `next` of a key in it', showRounded(operationUs)],
+      ['A whole `write` of a key, at 1 × 256', showRounded(results.median('serverUs', ['key write', one]))],
+    ],
+  };
 }
 
-function aligned(rows: readonly (readonly string[])[]): readonly string[] {
-  const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((row) => (row[column] ?? '').length)));
-  return rows.map((row) =>
-    row
-      .map((text, column) => (column === 0 ? text.padEnd(widths[column] ?? 0) : text.padStart(widths[column] ?? 0)))
-      .join('  ')
-      .trimEnd(),
-  );
+function portTable(results: Results): Table {
+  const row = (label: string, load: string, baseline: string): string[] => [
+    label,
+    baseline,
+    showRounded(results.median('serverUs', [load, one])),
+    showTimes(results.ratio('serverUs', [load, one], [load, baseline])),
+    showTimes(results.ratio('serverUs', [`${load}, TLS`, one], [`${load}, TLS`, baseline])),
+    showTimes(results.ratio('serverUs', [load, gateway], [load, baseline])),
+  ];
+  return {
+    columns: ['load', 'baseline', 'at the owner, µs', 'over the baseline', 'both with TLS', 'through a gateway'],
+    labelCount: 2,
+    rows: [row('`INCR`, `-P 1`', 'INCR -P 1', redis), row('`INCR`, `-P 16`', 'INCR -P 16', redis), row('HTTP', 'HTTP', http)],
+  };
+}
+
+function gatewayTable(results: Results): Table {
+  const row = (label: string, load: string): string[] => {
+    const of = (figure: Figure): number => results.median(figure, [load, gateway]);
+    return [label, ...[of('gatewayUs'), of('serverUs') - of('gatewayUs'), of('callsPerFrame')].map(showRounded)];
+  };
+  return {
+    columns: ['load', 'gateway, µs', 'cluster, µs', 'calls in a frame'],
+    labelCount: 1,
+    rows: [row('Node client, 50 × 1', '50 × 1'), row('`INCR`, `-P 1`', 'INCR -P 1'), row('`INCR`, `-P 16`', 'INCR -P 16'), row('HTTP', 'HTTP')],
+  };
+}
+
+function wireTable(results: Results): Table {
+  const row = (rate: number, label: string, system: string): string[] => [
+    showFixed(rate, 0),
+    label,
+    ...(['p50Ms', 'p99Ms', 'p999Ms', 'longestMs'] as const).map((figure) => showFixed(results.median(figure, [`wire ${rate}`, system]), 2)),
+  ];
+  return {
+    columns: ['calls/s', 'ms', 'p50', 'p99', 'p99.9', 'longest'],
+    labelCount: 2,
+    rows: WIRE_RATES.flatMap((rate) => [row(rate, 'seqsvr', 'seqsvr'), row(rate, 'lateness of a C timer', 'C timer')]),
+  };
+}
+
+function turnTable(results: Results): Table {
+  const labels = { rest: 'At rest', move: 'While a section moves', drain: 'While an AllocSvr is drained and refilled' };
+  return {
+    columns: ['longest turn', 'CPU, ms'],
+    labelCount: 1,
+    rows: Object.entries(labels).map(([during, label]) => [label, showFixed(results.median('longestMs', ['turn', during]), 1)]),
+  };
+}
+
+function memoryTable(results: Results): Table {
+  const idleBytes = (protocol: string): number => results.median('bytes', ['idle connections', protocol]) / 10_000;
+  return {
+    columns: ['what', 'bytes'],
+    labelCount: 1,
+    rows: [
+      ['Each of 10,000,000 neighbouring uids', showRounded(results.median('bytes', ['counter', 'uid']))],
+      ['Each of 1,000,000 keys', showRounded(results.median('bytes', ['counter', 'key']))],
+      ["Each of 10,000 idle connections in Redis' protocol, resident", showRounded(idleBytes('Redis'))],
+      ['Each of 10,000 idle connections in HTTP, resident', showRounded(idleBytes('HTTP'))],
+    ],
+  };
+}
+
+function growthTable(results: Results): Table {
+  const growth = (figure: Figure, dimension: string): string => showTimes(results.ratio(figure, [dimension, 'large'], [dimension, 'small']));
+  return {
+    columns: ['ten times the', 'up to', 'server CPU', 'memory'],
+    labelCount: 2,
+    rows: Object.entries(SMALL_SIZES).map(([name, size]) => [name, showFixed(size * GROWTH_FACTOR, 0), growth('cpuMs', name), growth('bytes', name)]),
+  };
+}
+
+function goalTable(goals: readonly Goal[]): Table {
+  const measured = goals.filter(({ result }) => !Number.isNaN(result));
+  return {
+    columns: ['measure', 'goal', 'result', 'met'],
+    labelCount: 2,
+    rows: measured.map((goal) => [goal.measure, `${goal.relation} ${showRounded(goal.bound)}`, showRounded(goal.result), isMet(goal) ? 'yes' : 'no']),
+  };
+}
+
+function showTimes(ratio: number): string {
+  return Number.isFinite(ratio) ? `${showFixed(ratio, ratio < 1 ? 2 : 1)} ×` : NOT_MEASURED;
 }

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { messageOf } from '../../src/base/errors.js';
 import { SeqClient } from '../../src/client/client.js';
 import { checkHistory, showViolations } from '../../src/verify/check-history.js';
-import { findProgram } from '../bench/rivals/find-program.js';
+import { findProgram } from '../jepsen/find-program.js';
 import type { TestCluster } from '../jepsen/cluster.js';
 import { History } from '../jepsen/history.js';
 import { freePorts, portOf } from '../jepsen/ports.js';

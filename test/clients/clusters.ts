@@ -10,8 +10,8 @@ import { RoutingIndex } from '../../src/model/routing.js';
 import { ChannelPool } from '../../src/rpc/client/channel-pool.js';
 import { tableFromWire } from '../../src/rpc/codec/model.js';
 import { RouteServiceService } from '../../src/rpc/gen/seqsvr/v1/seq.js';
-import { GuardedProcess } from '../bench/rivals/guarded-process.js';
-import { TestCluster } from '../jepsen/cluster.js';
+import { GuardedProcess } from '../jepsen/guarded-process.js';
+import { type ClusterOptions, TestCluster } from '../jepsen/cluster.js';
 import { freePorts, portOf } from '../jepsen/ports.js';
 import { until } from '../jepsen/until.js';
 import { blocksOf } from '../package/blocks.js';
@@ -39,15 +39,22 @@ export async function startPlainCluster(): Promise<TestCluster> {
 /** A cluster with TLS on every port. It is laid out apart from its start, because clients read the CA when they start. */
 export class TlsCluster {
   readonly cluster: TestCluster;
-  readonly #token = randomBytes(32).toString('hex');
+  readonly token = randomBytes(32).toString('hex');
 
   private constructor(cluster: TestCluster) {
     this.cluster = cluster;
   }
 
   /** Makes the certificates and the token, as docs/tls.md and SECURITY.md describe. */
-  static async prepare(): Promise<TlsCluster> {
-    const cluster = await TestCluster.prepare({ stores: 1, allocs: 1, gateways: 1, extraPorts: ['redisListen'], storeConfig: STORE_CONFIG });
+  static async prepare(options: ClusterOptions = {}): Promise<TlsCluster> {
+    const cluster = await TestCluster.prepare({
+      extraPorts: ['redisListen'],
+      storeConfig: STORE_CONFIG,
+      ...options,
+      stores: 1,
+      allocs: 1,
+      gateways: 1,
+    });
     const made = new TlsCluster(cluster);
     const cert = (...args: string[]) => run([process.execPath, join(projectRoot, 'bin', 'seqctl'), 'cert', ...args]);
     const issue = async (root: string, role: string, name: string) => {
@@ -71,7 +78,7 @@ export class TlsCluster {
     };
     for (const root of ['callers', 'peers']) await cert('create-ca', '--name', root, '--out', cluster.path(root));
     const tokens = cluster.path('tokens');
-    writeFileSync(tokens, `${createHash('sha256').update(made.#token).digest('hex')} client orders\n`);
+    writeFileSync(tokens, `${createHash('sha256').update(made.token).digest('hex')} client orders\n`);
     for (const role of ['store', 'alloc', 'gateway']) {
       const name = `${role}-1`;
       const tls = { ...(await issue('callers', role, name)), tokens, ...(role === 'store' && { peer: await issue('peers', role, name) }) };
@@ -87,11 +94,11 @@ export class TlsCluster {
   async start(): Promise<void> {
     await Promise.all(['store-1', 'alloc-1', 'gateway-1'].map((name) => this.cluster.start(name)));
     const endpoints = [this.cluster.addressOf('gateway-1')];
-    await using client = SeqClient.lazy({ endpoints, tls: { ca: readFileSync(this.caFile, 'utf8') }, token: this.#token });
+    await using client = SeqClient.lazy({ endpoints, tls: { ca: readFileSync(this.caFile, 'utf8') }, token: this.token });
     await client.key('started').next({ timeoutMs: START_LIMIT_MS });
   }
 
-  urlOf(node: string, token = this.#token): string {
+  urlOf(node: string, token = this.token): string {
     return `rediss://:${token}@${this.cluster.addressOf(node, 'redisListen')}`;
   }
 }

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Redis, type RedisOptions } from 'ioredis';
-import { GuardedProcess } from '../bench/rivals/guarded-process.js';
+import { GuardedProcess } from '../jepsen/guarded-process.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import type { Network } from '../jepsen/network.js';
 import { portOf } from '../jepsen/ports.js';

@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/base/errors.js';
-import { aligned, showFixed, showNumber } from '../bench/rivals/show.js';
+import { markdownTable, showFixed } from '../bench/markdown.js';
 import { makeScratch } from '../bench/scratch.js';
 import { Network } from '../jepsen/network.js';
 import { pause, until } from '../jepsen/until.js';
@@ -80,12 +80,12 @@ async function main(args: readonly string[]): Promise<number> {
       console.log(`${name}: run ${count}`);
       const site: Site = { network, folder: mkdtempSync(join(scratch.folder, 'run-')), onStop: (stop) => void stops.push(stop) };
       const outcome = await measure(start, site);
-      const counts = [outcome.count, outcome.repeatedCount, outcome.majorityRepeatedCount].map((value) => showNumber(value, 0));
+      const counts = [outcome.count, outcome.repeatedCount, outcome.majorityRepeatedCount].map((value) => showFixed(value, 0));
       rows.push([name, ...counts, showFixed(outcome.outageMs / 1_000, 1)]);
       isSafe &&= start !== startSeqsvr || outcome.repeatedCount === 0;
     }
   }
-  console.log(`\n${aligned([COLUMNS, ...rows], 1).join('\n')}`);
+  console.log(`\n${markdownTable(COLUMNS, rows)}`);
   return isSafe ? 0 : 1;
 }
 

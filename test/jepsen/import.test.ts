@@ -7,9 +7,9 @@ import { expect } from 'chai';
 import { Redis } from 'ioredis';
 import type { Context } from 'mocha';
 import { SeqClient } from '../../src/client/client.js';
-import { findProgram } from '../bench/rivals/find-program.js';
-import { startPostgresServer } from '../bench/rivals/systems/postgres.js';
-import { startRedis } from '../bench/rivals/systems/redis.js';
+import { findProgram } from './find-program.js';
+import { startPostgresServer } from './postgres.js';
+import { startRedis } from './redis.js';
 import { projectRoot } from '../project-root.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 import { type Ran, TestCluster } from './cluster.js';
@@ -77,7 +77,7 @@ describe('seqctl import into a real cluster', function () {
 
   it('from a Redis under load, and no next number is one that Redis gave', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
-    const redis = await startRedis(program, folder('redis'), 'everysec');
+    const redis = await startRedis(program, folder('redis'));
     const other = new Redis({ port: redis.port, host: '127.0.0.1' });
     try {
       await other.eval(`for uid = 0, ${KEYS - 1} do redis.call('SET', 'seq:' .. uid, uid * 7919 % 100000 + 1) end`, 0);

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'chai';
-import { findProgram } from '../bench/rivals/find-program.js';
-import { startPostgresServer } from '../bench/rivals/systems/postgres.js';
+import { findProgram } from './find-program.js';
+import { startPostgresServer } from './postgres.js';
 import { projectRoot } from '../project-root.js';
 import { type Ran, runProgram, TestCluster } from './cluster.js';
 

@@ -3,7 +3,7 @@ import { mkdirSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { GuardedProcess } from '../bench/rivals/guarded-process.js';
+import { GuardedProcess } from './guarded-process.js';
 import { freePorts } from './ports.js';
 import { until } from './until.js';
 

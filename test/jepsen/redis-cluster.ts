@@ -1,8 +1,9 @@
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
-import { GuardedProcess } from '../bench/rivals/guarded-process.js';
+import type { GuardedProcess } from './guarded-process.js';
 import { freePorts } from './ports.js';
+import { type RedisTls, spawnRedis } from './redis.js';
 import { until } from './until.js';
 
 const START_LIMIT_MS = 30_000;
@@ -10,15 +11,9 @@ const SLOTS = 16_384;
 /** As few as a Redis Cluster can have. */
 const MASTERS = 3;
 
-/** PEM files for both ends of a connection. */
-export interface RedisTls {
-  readonly ca: string;
-  readonly cert: string;
-  readonly key: string;
-}
-
 export interface RedisCluster {
   readonly ports: readonly number[];
+  readonly pids: readonly number[];
   /** For whoever may do anything. */
   readonly client: Cluster;
   /** Ends one master: a third of the keys is gone with it. */
@@ -26,17 +21,17 @@ export interface RedisCluster {
   readonly stop: () => Promise<void>;
 }
 
-/** Three masters on loopback that speak TLS alone, and ask for a certificate. `acl`: a user, as ACL SETUSER has it. */
+/** Starts three masters on loopback. With `tls` they speak only TLS and ask for a certificate. `acl` is a user, as ACL SETUSER takes it. */
 export async function startRedisCluster(
   program: string,
   folder: string,
-  { tls, acl }: { readonly tls: RedisTls; readonly acl: readonly string[] },
+  { tls, acl }: { readonly tls?: RedisTls; readonly acl?: readonly string[] } = {},
 ): Promise<RedisCluster> {
   const ports = await freePorts(2 * MASTERS);
   const nodes = Array.from({ length: MASTERS }, (_, at) => ({ port: ports[at] ?? 0, busPort: ports[at + MASTERS] ?? 0 }));
   const processes = nodes.map(({ port, busPort }) => startNode(program, join(folder, `redis-${port}`), { port, busPort, tls }));
-  const secure = { ca: readFileSync(tls.ca), cert: readFileSync(tls.cert), key: readFileSync(tls.key) };
-  const options = { host: '127.0.0.1', tls: secure, maxRetriesPerRequest: 0 };
+  const secure = tls && { tls: { ca: readFileSync(tls.ca), cert: readFileSync(tls.cert), key: readFileSync(tls.key) } };
+  const options = { host: '127.0.0.1', ...secure, maxRetriesPerRequest: 0 };
   const admins = nodes.map(({ port }) => new Redis({ ...options, port, enableOfflineQueue: false, retryStrategy: () => 100 }));
   for (const admin of admins) admin.on('error', () => undefined);
   const stop = async () => void (await Promise.all(processes.map((process) => process.stop())));
@@ -45,7 +40,7 @@ export async function startRedisCluster(
       await until(`the Redis at port ${nodes[at]?.port} answers`, START_LIMIT_MS, async () => (await admin.ping()) === 'PONG' || undefined);
       const [first, next] = [at, at + 1].map((border) => Math.floor((SLOTS * border) / MASTERS));
       await admin.call('CLUSTER', 'ADDSLOTSRANGE', String(first), String((next ?? 0) - 1));
-      await admin.call('ACL', 'SETUSER', ...acl);
+      if (acl !== undefined) await admin.call('ACL', 'SETUSER', ...acl);
       for (const { port, busPort } of nodes) await admin.call('CLUSTER', 'MEET', '127.0.0.1', String(port), String(busPort));
     }
     for (const admin of admins)
@@ -60,10 +55,11 @@ export async function startRedisCluster(
   } finally {
     for (const admin of admins) admin.disconnect();
   }
-  const client = new Cluster([{ host: '127.0.0.1', port: nodes[0]?.port ?? 0 }], { redisOptions: { tls: secure } });
+  const client = new Cluster([{ host: '127.0.0.1', port: nodes[0]?.port ?? 0 }], { redisOptions: { ...secure } });
   client.on('error', () => undefined);
   return {
     ports: nodes.map(({ port }) => port),
+    pids: processes.map(({ pid }) => pid),
     client,
     kill: async (at) => processes[at]?.stop(),
     stop: async () => {
@@ -76,22 +72,9 @@ export async function startRedisCluster(
 function startNode(
   program: string,
   folder: string,
-  { port, busPort, tls }: { readonly port: number; readonly busPort: number; readonly tls: RedisTls },
+  { port, busPort, tls }: { readonly port: number; readonly busPort: number; readonly tls: RedisTls | undefined },
 ): GuardedProcess {
   mkdirSync(folder);
-  const settings = {
-    port: 0,
-    'tls-port': port,
-    'cluster-port': busPort,
-    'tls-cluster': 'yes',
-    'tls-ca-cert-file': tls.ca,
-    'tls-cert-file': tls.cert,
-    'tls-key-file': tls.key,
-    'cluster-enabled': 'yes',
-    bind: '127.0.0.1',
-    dir: folder,
-    save: '',
-  };
-  const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
-  return new GuardedProcess({ program, args, logFile: join(folder, 'log') });
+  const settings = { 'cluster-enabled': 'yes', 'cluster-port': busPort, ...(tls && { 'tls-cluster': 'yes' }) };
+  return spawnRedis(program, folder, { port, tls, settings });
 }

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { messageOf } from '../../src/base/errors.js';
 import { splitAddress } from '../../src/model/address.js';
-import { cpuMicrosOf } from '../bench/rivals/process-figures.js';
+import { cpuMicrosOf } from '../jepsen/process-figures.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { pause, until } from '../jepsen/until.js';
 import type { Attack } from './attack.js';

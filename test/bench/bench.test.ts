@@ -1,0 +1,97 @@
+import { expect } from 'chai';
+import { closedLoop } from './clients/closed-loop.js';
+import { parseWrk } from './clients/generators.js';
+import { goalsOf, isMet } from './goals.js';
+import { SYSTEMS } from './loads.js';
+import { parseOptions, PARTS } from './options.js';
+import { costsOf, report } from './report.js';
+import { Results } from './results.js';
+import { openLoop } from './wire/open-loop.js';
+
+describe('bench', () => {
+  it('takes the median of the ratios within each round, without rounds that lack the baseline', () => {
+    const results = new Results();
+    for (const callsPerSecond of [900, 800, 1]) results.add(['load', 'ours'], { callsPerSecond });
+    for (const callsPerSecond of [100, 200]) results.add(['load', 'other'], { callsPerSecond });
+    expect(results.ratio('callsPerSecond', ['load', 'ours'], ['load', 'other'])).to.equal(6.5);
+    expect(results.median('callsPerSecond', ['load', 'ours'])).to.equal(800);
+    expect(results.median('serverUs', ['load', 'ours'])).to.be.NaN;
+  });
+
+  it('compares three AllocSvrs with Redis Cluster, and prints only what was measured', () => {
+    const results = new Results();
+    results.add(['50 × 8', SYSTEMS.three], { callsPerSecond: 100_400, serverUs: 6, callsPerFrame: 4 });
+    results.add(['50 × 8', SYSTEMS.redisCluster], { callsPerSecond: 200_000, serverUs: 4 });
+    results.add(['50 × 8', SYSTEMS.redis], { callsPerSecond: 1, serverUs: 1 });
+    expect(report(results).match(/^(##|\| 50).*/gm)).to.deep.equal([
+      '## The Node client beside Redis',
+      '| 50 × 8 | 3 | 100,000 | 0.50 × | 6 | 1.5 × | 4 |',
+      '## Goals',
+      "| 50 × 8, three AllocSvrs: server CPU over Redis Cluster's | ≤ 1.5 | 1.5 | yes |",
+    ]);
+  });
+
+  it('allows 3 ms on the wire, or twice the lateness of the timer', () => {
+    const isMetWith = (oursMs: number, timerMs: number): boolean => {
+      const results = new Results();
+      results.add(['wire 2000', 'seqsvr'], { p999Ms: oursMs });
+      results.add(['wire 2000', 'C timer'], { p999Ms: timerMs });
+      return goalsOf(results).some(isMet);
+    };
+    expect([isMetWith(3, 0.1), isMetWith(3.1, 1), isMetWith(8, 4), isMetWith(8.1, 4)]).to.deep.equal([true, false, true, false]);
+  });
+
+  it('separates the cost of a message from that of an operation', () => {
+    const results = new Results();
+    results.add(['50 × 1', SYSTEMS.one], { serverUs: 16.5, callsPerFrame: 1 });
+    results.add(['1 × 256', SYSTEMS.one], { serverUs: 0.625, callsPerFrame: 128 });
+    expect(costsOf(results)).to.deep.equal({ messageUs: 16, operationUs: 0.5 });
+  });
+
+  it('keeps one call in flight for each caller of a closed loop, and counts all calls', async () => {
+    const answers: (() => void)[] = [];
+    const connection = { call: () => new Promise<void>((answer) => void answers.push(answer)), close: () => undefined };
+    const counted = closedLoop([connection, connection], { callers: 3, counterCount: 10, end: Promise.resolve() });
+    expect(answers).to.have.length(6);
+    for (const answer of answers) answer();
+    expect(await counted).to.equal(6);
+  });
+
+  it('makes the calls of an open loop when they are due, without waiting for answers', async () => {
+    let nowMs = 0;
+    const calls: { readonly atMs: number; readonly answer: () => void }[] = [];
+    const sleep = (ms: number): void => {
+      nowMs += ms;
+      if (nowMs === 10) for (const { answer } of calls) answer();
+    };
+    const call = () => new Promise<void>((answer) => void calls.push({ atMs: nowMs, answer }));
+    await openLoop(call, { ratePerSecond: 500, seconds: 0.004, warmUpSeconds: 0.002 }, { nowMs: () => nowMs, sleep });
+    expect(calls.map(({ atMs }) => atMs)).to.deep.equal([0, 2, 4]);
+  });
+
+  it('ends either loop with the first failure', async () => {
+    const call = () => Promise.reject(new Error('no number'));
+    const outcomes = await Promise.allSettled([
+      openLoop(call, { ratePerSecond: 1_000, seconds: 1, warmUpSeconds: 0 }),
+      closedLoop([{ call, close: () => undefined }], { callers: 1, counterCount: 1, end: Promise.resolve() }),
+    ]);
+    for (const outcome of outcomes) expect(outcome).to.have.nested.property('reason.message', 'no number');
+  });
+
+  it('does not count a run of wrk in which a request failed', () => {
+    const summary = '  1234 requests in 1.00s, 200KB read\n';
+    expect(parseWrk(summary)).to.equal(1_234);
+    for (const text of ['', `${summary}  Non-2xx or 3xx responses: 1`, `${summary}  Socket errors: connect 0, read 1`])
+      expect(() => parseWrk(text)).to.throw('did not get a number');
+  });
+
+  it('parses its options, and names the rule that a bad one breaks', () => {
+    expect(parseOptions(['--help'])).to.equal(undefined);
+    expect(parseOptions([])).to.deep.include({ parts: PARTS, allocs: [1, 3] });
+    expect(parseOptions(['--quick', '--only', '50x8,wire', '--allocs', '3'])).to.deep.include({ parts: ['50x8', 'wire'], allocs: [3], rounds: 1 });
+    expect(() => parseOptions(['--only', 'nxt'])).to.throw(/--only must name some of 1x1, .*, got 'nxt'/);
+    expect(() => parseOptions(['--allocs', '2'])).to.throw('--allocs must be 1 or 3, got 2');
+    expect(() => parseOptions(['--rounds', '0'])).to.throw('--rounds must be a whole number in [1, 20], got 0');
+    expect(() => parseOptions(['--seconds', 'x'])).to.throw('--seconds must be in [0.1, 10], got x');
+  });
+});

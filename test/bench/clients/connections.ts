@@ -1,0 +1,84 @@
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import http2 from 'node:http2';
+import net from 'node:net';
+import type { Duplex } from 'node:stream';
+import { Cluster, Redis } from 'ioredis';
+import { SeqClient } from '../../../src/client/client.js';
+import { portOf } from '../../jepsen/ports.js';
+import type { Target } from '../servers/server.js';
+import { openExchange } from '../wire/exchange-client.js';
+
+/** About the size of a frame with one key. */
+const ECHO_MESSAGE = Buffer.alloc(64);
+
+/** One client, as an application has it. */
+export interface Connection {
+  /** Takes a number of the counter with this index. */
+  call(index: number): Promise<unknown>;
+  close(): unknown;
+}
+
+export interface ClientOptions {
+  readonly target: Target;
+  /** How many calls the client has in flight. */
+  readonly callers: number;
+  /** What our client calls. The default is `next` of a key. */
+  readonly method?: 'key write' | 'uid write' | undefined;
+}
+
+export async function connect(options: ClientOptions): Promise<Connection> {
+  const { protocol, addresses } = options.target;
+  const [address = '', second = ''] = addresses;
+  switch (protocol) {
+    case 'seqsvr':
+      return connectSeqsvr(options);
+    case 'exchange':
+      return openExchange([address, second]);
+    case 'redis':
+    case 'redis-cluster':
+      return connectRedis(options);
+    case 'http2': {
+      const session = http2.connect(`http://${address}`);
+      return { call: echoOver(session.request({ ':method': 'POST', ':path': '/' })), close: () => session.destroy() };
+    }
+    case 'socket': {
+      const socket = net.connect({ host: '127.0.0.1', port: portOf(address), noDelay: true });
+      return { call: echoOver(socket), close: () => socket.destroy() };
+    }
+    default:
+      throw new Error(`there is no Node client for ${protocol}`);
+  }
+}
+
+/** The key and its counter are built for every call, as a request handler does. */
+async function connectSeqsvr({ target: { addresses, tls }, method }: ClientOptions): Promise<Connection> {
+  const client = await SeqClient.connect({ endpoints: addresses, ...(tls && { tls: { ca: readFileSync(tls.caFile, 'utf8') }, token: tls.token }) });
+  const store = (): void => undefined;
+  const calls = {
+    next: (index: number) => client.key(`user/${index}`).next(),
+    'key write': (index: number) => client.key(`inbox/${index}`).write(store),
+    'uid write': (index: number) => client.uid(index).write(store),
+  };
+  return { call: calls[method ?? 'next'], close: () => client.close() };
+}
+
+/** ioredis as it is fastest: auto-pipelining helps concurrent callers and delays a lone one. */
+async function connectRedis({ target: { protocol, addresses, tls }, callers }: ClientOptions): Promise<Connection> {
+  const nodes = addresses.map((address) => ({ host: '127.0.0.1', port: portOf(address) }));
+  const options = { enableAutoPipelining: callers > 1, ...(tls && { tls: { ca: readFileSync(tls.caFile) }, password: tls.token }) };
+  const redis = protocol === 'redis' ? new Redis({ ...nodes[0], ...options }) : new Cluster(nodes, options);
+  await once(redis, 'ready');
+  return { call: (index) => redis.incr(`user/${index}`), close: () => redis.disconnect() };
+}
+
+/** Serves one caller, so each chunk is the answer to the one message in flight. */
+function echoOver(stream: Duplex): Connection['call'] {
+  let answer = (): void => undefined;
+  stream.on('data', () => answer());
+  return () =>
+    new Promise<void>((resolve) => {
+      answer = resolve;
+      stream.write(ECHO_MESSAGE);
+    });
+}

@@ -1,0 +1,171 @@
+import { TlsCluster } from '../clients/clusters.js';
+import { Fleet, type Generator, redisBenchmark, type Shape, wrk } from './clients/generators.js';
+import type { Part } from './options.js';
+import type { Cell, Figures } from './results.js';
+import { echoServer, redisClusterServer, redisServer } from './servers/baselines.js';
+import { metricOf, type OurProtocol, serverOf, startCluster, untilKeysSpread } from './servers/seqsvr.js';
+import { cpuMicrosOfAll, type Server } from './servers/server.js';
+import type { Stage } from './stage.js';
+
+/** V8 optimizes after a number of calls, however long they take. */
+const WARM_UP_CALLS = 40_000;
+const WARM_UP_RUNS_MAX = 3;
+
+/** Clients × callers of each. */
+export const SHAPES = [
+  { part: '1x1', name: '1 × 1', clientCount: 1, callers: 1 },
+  { part: '50x1', name: '50 × 1', clientCount: 50, callers: 1 },
+  { part: '50x8', name: '50 × 8', clientCount: 50, callers: 8 },
+  { part: '1x256', name: '1 × 256', clientCount: 1, callers: 256 },
+] as const;
+const PIPELINES = [1, 16] as const;
+
+export const SYSTEMS = {
+  one: 'one AllocSvr',
+  three: 'three AllocSvrs',
+  gateway: 'gateway and three',
+  redis: 'one Redis',
+  redisCluster: 'Redis Cluster of three',
+  http2: '`node:http2` echo',
+  socket: 'socket echo',
+  http: '`node:http` echo',
+} as const;
+
+type System = keyof typeof SYSTEMS;
+
+/** A load on a server. Nothing is started unless the row is selected. */
+interface Row {
+  readonly cell: Cell;
+  readonly server: () => Promise<Server>;
+  readonly generator: (server: Server) => Generator | Promise<Generator>;
+}
+
+/** Warms up every row, then measures all of them once a round. A row is next to its baseline, and the order alternates. */
+export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<void> {
+  const { rounds, seconds } = stage.options;
+  const started: { readonly cell: Cell; readonly server: Server; readonly generator: Generator }[] = [];
+  for (const row of rows) {
+    const server = await row.server();
+    started.push({ cell: row.cell, server, generator: await row.generator(server) });
+  }
+  for (const { generator } of started) {
+    for (let runs = 0, calls = 0; runs < WARM_UP_RUNS_MAX && calls < WARM_UP_CALLS; runs += 1) calls += await generator.run(seconds);
+  }
+  for (let round = 0; round < rounds; round += 1) {
+    for (const { cell, server, generator } of round % 2 === 0 ? started : started.toReversed())
+      stage.record(cell, await measure(server, generator, seconds));
+  }
+}
+
+/** The selected loads without TLS. */
+export function plainLoads(stage: Stage): Row[] {
+  const fleet = new Fleet(stage);
+  const clusters = { one: lazy(() => start(1)), three: lazy(() => start(3)) };
+  const start = async (allocs: number) => {
+    const cluster = await startCluster(stage, { allocs, gateways: allocs === 1 ? 0 : 1 });
+    await untilKeysSpread(cluster);
+    return cluster;
+  };
+  const ours = (system: 'one' | 'three' | 'gateway', protocol: OurProtocol) => async (): Promise<Server> => {
+    const cluster = await clusters[system === 'one' ? 'one' : 'three']();
+    const server = serverOf(cluster, system === 'gateway' ? 'gateway-1' : 'alloc-1', protocol);
+    return system === 'one' && protocol !== 'seqsvr' ? server : { ...server, frameCount: () => metricOf(cluster, 'seqsvr_alloc_frames_total') };
+  };
+  const baselines = {
+    redis: lazy(() => redisServer(stage)),
+    redisCluster: lazy(() => redisClusterServer(stage)),
+    http2: lazy(() => echoServer(stage, { protocol: 'http2' })),
+    socket: lazy(() => echoServer(stage, { protocol: 'socket' })),
+    http: lazy(() => echoServer(stage, { protocol: 'http' })),
+  };
+  const rowsOf = (load: string, systems: readonly System[], protocol: OurProtocol, generator: Row['generator']): Row[] =>
+    systems.map((system) => ({
+      cell: [load, SYSTEMS[system]],
+      server: system === 'one' || system === 'three' || system === 'gateway' ? ours(system, protocol) : baselines[system],
+      generator,
+    }));
+  const byNode = (shape: Shape) => (server: Server) => fleet.generator(server, shape);
+  const has = (part: Part): boolean => stage.options.parts.includes(part);
+  const on = (allocs: number, ...systems: System[]): System[] => (stage.options.allocs.includes(allocs) ? systems : []);
+
+  const rows: Row[] = [];
+  for (const { part, name, ...shape } of SHAPES) {
+    if (!has(part)) continue;
+    const floors = shape.callers === 1 ? on(1, 'socket', 'http2') : [];
+    const gateway = part === '50x1' ? on(3, 'gateway') : [];
+    rows.push(...rowsOf(name, [...floors, ...on(1, 'one', 'redis'), ...on(3, 'three', 'redisCluster'), ...gateway], 'seqsvr', byNode(shape)));
+  }
+  if (has('write')) {
+    const shape = { clientCount: 1, callers: 256 };
+    rows.push(...rowsOf('key write', ['one'], 'seqsvr', byNode({ ...shape, method: 'key write' })));
+    rows.push(...rowsOf('key next', ['one'], 'seqsvr', byNode(shape)));
+    rows.push(...rowsOf('uid write', ['one'], 'seqsvr', byNode({ ...shape, method: 'uid write' })));
+  }
+  for (const pipeline of has('redis') ? PIPELINES : []) {
+    rows.push(
+      ...rowsOf(`INCR -P ${pipeline}`, [...on(1, 'one'), 'redis', ...on(3, 'gateway')], 'redis', (server) => redisBenchmark(stage, server, pipeline)),
+    );
+  }
+  if (has('http')) rows.push(...rowsOf('HTTP', [...on(1, 'one'), 'http', ...on(3, 'gateway')], 'http', (server) => wrk(stage, server)));
+  return rows;
+}
+
+/** The loads with TLS and a token, on one AllocSvr. The baselines use its certificate. */
+export function tlsLoads(stage: Stage): Row[] {
+  const fleet = new Fleet(stage);
+  const servers = lazy(async () => {
+    const secure = await TlsCluster.prepare({ parentFolder: stage.folder, extraPorts: ['redisListen', 'httpListen'], storeConfig: {} });
+    const { cluster, caFile, token } = secure;
+    await stage.keep({ stop: () => cluster.dispose() });
+    await secure.start();
+    const files = { ca: caFile, cert: cluster.path('callers/alloc-1.crt'), key: cluster.path('callers/alloc-1.key') };
+    const tls = { caFile, token };
+    return {
+      one: (protocol: OurProtocol): Server => ({ ...serverOf(cluster, 'alloc-1', protocol), tls }),
+      redis: { ...(await redisServer(stage, { tls: files, settings: { 'tls-auth-clients': 'no', requirepass: token } })), tls },
+      http: { ...(await echoServer(stage, { protocol: 'http', tls: files })), tls },
+    };
+  });
+  const rowsOf = (load: string, protocol: OurProtocol, generator: Row['generator']): Row[] => {
+    const baseline = protocol === 'http' ? 'http' : 'redis';
+    return [
+      { cell: [`${load}, TLS`, SYSTEMS.one], server: async () => (await servers()).one(protocol), generator },
+      { cell: [`${load}, TLS`, SYSTEMS[baseline]], server: async () => (await servers())[baseline], generator },
+    ];
+  };
+  return [
+    ...SHAPES.filter(({ clientCount }) => clientCount > 1).flatMap((shape) =>
+      rowsOf(shape.name, 'seqsvr', (server) => fleet.generator(server, shape)),
+    ),
+    ...PIPELINES.flatMap((pipeline) => rowsOf(`INCR -P ${pipeline}`, 'redis', (server) => redisBenchmark(stage, server, pipeline))),
+    ...rowsOf('HTTP', 'http', (server) => wrk(stage, server)),
+  ];
+}
+
+/** The frames are counted outside the measured time, because a scrape takes CPU time too. */
+async function measure({ pids, gatewayPid, frameCount }: Server, generator: Generator, seconds: number): Promise<Figures> {
+  const read = () => ({
+    serverUs: cpuMicrosOfAll(pids),
+    gatewayUs: cpuMicrosOfAll(gatewayPid === undefined ? [] : [gatewayPid]),
+    clientUs: cpuMicrosOfAll(generator.pids),
+    atMs: performance.now(),
+  });
+  const framesBefore = await frameCount?.();
+  const before = read();
+  const callCount = await generator.run(seconds);
+  const after = read();
+  const frames = ((await frameCount?.()) ?? 0) - (framesBefore ?? 0);
+  const perCall = (name: 'serverUs' | 'gatewayUs' | 'clientUs'): number => (after[name] - before[name]) / callCount;
+  return {
+    callsPerSecond: (callCount * 1_000) / (after.atMs - before.atMs),
+    serverUs: perCall('serverUs'),
+    ...(gatewayPid !== undefined && { gatewayUs: perCall('gatewayUs') }),
+    ...(generator.pids.length > 0 && { clientUs: perCall('clientUs') }),
+    ...(frames > 0 && { callsPerFrame: callCount / frames }),
+  };
+}
+
+function lazy<Value>(start: () => Promise<Value>): () => Promise<Value> {
+  let started: Promise<Value> | undefined;
+  return () => (started ??= start());
+}

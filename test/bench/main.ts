@@ -1,0 +1,77 @@
+// `npm run bench`: seqsvr beside Redis and bare Node servers, in turns on one machine.
+import { writeFileSync } from 'node:fs';
+import { cpus } from 'node:os';
+import { messageOf } from '../../src/base/errors.js';
+import { quietGrpc } from '../../src/rpc/transport.js';
+import { measureGrowth } from './growth.js';
+import { measureLoads, plainLoads, tlsLoads } from './loads.js';
+import { measureCounters, measureIdleConnections } from './memory.js';
+import { type BenchOptions, parseOptions, type Part, USAGE } from './options.js';
+import { report } from './report.js';
+import { makeScratch } from './scratch.js';
+import { Stage } from './stage.js';
+import { measureWire } from './wire/latency.js';
+
+const EXIT_USAGE = 2;
+const EXIT_INTERRUPTED = 130;
+
+/** Each step has servers of its own, and runs if one of its parts is selected. */
+const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void>])[] = [
+  [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], (stage) => measureLoads(stage, plainLoads(stage))],
+  [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
+  [['wire'], measureWire],
+  [['connections'], measureIdleConnections],
+  [['memory'], measureCounters],
+  [['growth'], measureGrowth],
+];
+
+// A connection that was cut must not keep the process alive.
+process.exit(await main());
+
+async function main(): Promise<number> {
+  let options: BenchOptions | undefined;
+  try {
+    options = parseOptions(process.argv.slice(2));
+  } catch (error) {
+    console.error(`${messageOf(error)}\n${USAGE}`);
+    return EXIT_USAGE;
+  }
+  if (options === undefined) {
+    console.log(USAGE);
+    return 0;
+  }
+  quietGrpc();
+  const scratch = makeScratch('bench');
+  if (!scratch.isOnDisk) console.log(`NOTE: ${scratch.folder} is in memory, where a sync costs nothing`);
+  const stage = new Stage(options, scratch.folder);
+  const interrupt = new AbortController();
+  const interrupted = new Promise<number>((resolve) => interrupt.signal.addEventListener('abort', () => resolve(EXIT_INTERRUPTED)));
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => interrupt.abort());
+  const code = await Promise.race([runSteps(stage, interrupt.signal), interrupted]);
+  console.log(`\n${report(stage.results)}`);
+  if (options.json !== undefined) {
+    const machine = { cpus: cpus().length, model: cpus()[0]?.model, node: process.versions.node };
+    writeFileSync(options.json, `${JSON.stringify({ atUnixMs: Date.now(), machine, options, samples: stage.results.samples }, undefined, 2)}\n`);
+  }
+  await stage.clear();
+  scratch.dispose();
+  return code;
+}
+
+/** Returns the exit code. A step that fails does not prevent the others. */
+async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
+  let code = 0;
+  for (const [parts, measure] of STEPS) {
+    const name = parts.filter((part) => stage.options.parts.includes(part)).join(', ');
+    if (name === '') continue;
+    const startMs = performance.now();
+    await measure(stage).catch((error: unknown) => {
+      if (!interrupt.aborted) console.error(`${name} could not be measured: ${messageOf(error)}`);
+      code = 1;
+    });
+    await stage.clear();
+    if (interrupt.aborted) break;
+    console.log(`${name}: ${Math.round((performance.now() - startMs) / 1_000)} s`);
+  }
+  return code;
+}

@@ -1,0 +1,15 @@
+/** Returns a table as the manual's pages have it. */
+export function markdownTable(columns: readonly string[], rows: readonly (readonly string[])[]): string {
+  const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
+  return [line(columns), `${'|---'.repeat(columns.length)}|`, ...rows.map(line)].join('\n');
+}
+
+/** NaN, which stands for a figure that was not measured, is shown as a dash. */
+export function showFixed(value: number, digits: number): string {
+  return Number.isFinite(value) ? value.toLocaleString('en', { minimumFractionDigits: digits, maximumFractionDigits: digits }) : '-';
+}
+
+/** Rounds to three significant digits, which is more than two runs agree on. */
+export function showRounded(value: number): string {
+  return Number.isFinite(value) ? value.toLocaleString('en', { maximumSignificantDigits: 3 }) : '-';
+}

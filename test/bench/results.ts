@@ -1,0 +1,57 @@
+/** Where a figure belongs: a load, such as `50 × 8`, and the system that served it. */
+export type Cell = readonly [load: string, system: string];
+
+export type Figure =
+  | 'callsPerSecond'
+  /** CPU time for one call, in µs: of all server processes, of the gateway among them, and of the clients. */
+  | 'serverUs'
+  | 'gatewayUs'
+  | 'clientUs'
+  | 'callsPerFrame'
+  | 'p50Ms'
+  | 'p99Ms'
+  | 'p999Ms'
+  | 'longestMs'
+  | 'cpuMs'
+  | 'bytes';
+
+export type Figures = Partial<Readonly<Record<Figure, number>>>;
+
+/** What one round measured in one cell. */
+export interface Sample extends Figures {
+  readonly load: string;
+  readonly system: string;
+  readonly round: number;
+}
+
+/** All samples of a run. A figure that was not measured is NaN. */
+export class Results {
+  readonly samples: Sample[] = [];
+
+  /** Adds the cell's next round. */
+  add(cell: Cell, figures: Figures): Sample {
+    const sample = { load: cell[0], system: cell[1], round: this.#roundsOf(cell).length, ...figures };
+    this.samples.push(sample);
+    return sample;
+  }
+
+  median(figure: Figure, cell: Cell): number {
+    return medianOf(this.#roundsOf(cell).map((sample) => sample[figure] ?? Number.NaN));
+  }
+
+  /** Divides round by round, because the machine's speed drifts, and returns the median. */
+  ratio(figure: Figure, cell: Cell, baseline: Cell): number {
+    const others = this.#roundsOf(baseline);
+    return medianOf(this.#roundsOf(cell).map((sample) => (sample[figure] ?? Number.NaN) / (others[sample.round]?.[figure] ?? Number.NaN)));
+  }
+
+  #roundsOf([load, system]: Cell): Sample[] {
+    return this.samples.filter((sample) => sample.load === load && sample.system === system);
+  }
+}
+
+function medianOf(values: readonly number[]): number {
+  const sorted = values.filter(Number.isFinite).sort((one, other) => one - other);
+  const middle = (sorted.length - 1) / 2;
+  return ((sorted[Math.floor(middle)] ?? Number.NaN) + (sorted[Math.ceil(middle)] ?? Number.NaN)) / 2;
+}

@@ -1,0 +1,50 @@
+import { findProgram } from '../jepsen/find-program.js';
+import { showRounded } from './markdown.js';
+import type { BenchOptions } from './options.js';
+import { type Cell, type Figures, Results } from './results.js';
+
+const DEBIAN_PACKAGES = { 'redis-server': 'redis-server', 'redis-benchmark': 'redis-tools', wrk: 'wrk', gcc: 'gcc', tcpdump: 'tcpdump' } as const;
+
+/** What the parts of one run share: its options, folder and results, and the processes that must be stopped. */
+export class Stage {
+  readonly options: BenchOptions;
+  readonly folder: string;
+  readonly results = new Results();
+  readonly #stops: (() => Promise<unknown>)[] = [];
+
+  constructor(options: BenchOptions, folder: string) {
+    this.options = options;
+    this.folder = folder;
+  }
+
+  /** Adds a round to the results, and prints it. */
+  record(cell: Cell, figures: Figures): void {
+    const { round } = this.results.add(cell, figures);
+    const shown = Object.entries(figures).flatMap(([name, value]) => (value > 0 ? [`${name} ${showRounded(value)}`] : []));
+    console.log(`round ${round + 1}  ${cell[0].padEnd(20)}  ${cell[1].padEnd(22)}  ${shown.join('  ')}`);
+  }
+
+  /** Returns the path of a program. Throws if it is not installed. */
+  program(name: keyof typeof DEBIAN_PACKAGES): string {
+    const path = findProgram(name);
+    if (path === undefined) throw new Error(`${name} is not installed (Debian: apt-get install ${DEBIAN_PACKAGES[name]})`);
+    return path;
+  }
+
+  /** Has `clear` stop something, even if it is still starting then. A start that fails cleans up after itself. */
+  keep<Running extends { stop(): Promise<unknown> }>(starting: Running | Promise<Running>): Promise<Running> {
+    const started = Promise.resolve(starting);
+    this.#stops.push(() =>
+      started.then(
+        (running) => running.stop(),
+        () => undefined,
+      ),
+    );
+    return started;
+  }
+
+  /** Stops everything that was kept, the latest first, so that it does not burden the next part. */
+  async clear(): Promise<void> {
+    for (let stop = this.#stops.pop(); stop !== undefined; stop = this.#stops.pop()) await stop().catch(console.error);
+  }
+}
