@@ -8,8 +8,8 @@ import { cpuMicrosOfAll, type Server } from './servers/server.js';
 import type { Stage } from './stage.js';
 
 /** V8 optimizes after a number of calls, however long they take. */
-const WARM_UP_CALLS = 40_000;
-const WARM_UP_RUNS_MAX = 3;
+const WARM_UP_CALLS = 100_000;
+const WARM_UP_RUNS_MAX = 8;
 
 /** Clients × callers of each. */
 export const SHAPES = [
@@ -33,24 +33,30 @@ export const SYSTEMS = {
 
 type System = keyof typeof SYSTEMS;
 
-/** A load on a server. Nothing is started unless the row is selected. */
+/** A load on a server. Rows share their servers, which start when first asked for. */
 interface Row {
   readonly cell: Cell;
   readonly server: () => Promise<Server>;
   readonly generator: (server: Server) => Generator | Promise<Generator>;
 }
 
+interface Started {
+  readonly cell: Cell;
+  readonly server: Server;
+  readonly generator: Generator;
+}
+
 /** Warms up every row, then measures all of them once a round. A row is next to its baseline, and the order alternates. */
 export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<void> {
   const { rounds, seconds } = stage.options;
-  const started: { readonly cell: Cell; readonly server: Server; readonly generator: Generator }[] = [];
+  // All servers start BEFORE the clients, so that the stage stops the clients first.
+  for (const row of rows) await row.server();
+  const started: Started[] = [];
   for (const row of rows) {
     const server = await row.server();
     started.push({ cell: row.cell, server, generator: await row.generator(server) });
   }
-  for (const { generator } of started) {
-    for (let runs = 0, calls = 0; runs < WARM_UP_RUNS_MAX && calls < WARM_UP_CALLS; runs += 1) calls += await generator.run(seconds);
-  }
+  await warmUp(started);
   for (let round = 0; round < rounds; round += 1) {
     for (const { cell, server, generator } of round % 2 === 0 ? started : started.toReversed())
       stage.record(cell, await measure(server, generator, seconds));
@@ -140,6 +146,17 @@ export function tlsLoads(stage: Stage): Row[] {
     ...PIPELINES.flatMap((pipeline) => rowsOf(`INCR -P ${pipeline}`, 'redis', (server) => redisBenchmark(stage, server, pipeline))),
     ...rowsOf('HTTP', 'http', (server) => wrk(stage, server)),
   ];
+}
+
+/** Runs every load once, and again until its port has had enough calls. Loads from several processes go first, because they warm up all of them. */
+async function warmUp(started: readonly Started[]): Promise<void> {
+  const callCounts = new Map<string, number>();
+  for (const { server, generator } of started.toSorted((one, other) => other.generator.pids.length - one.generator.pids.length)) {
+    const port = server.addresses.join();
+    let callCount = callCounts.get(port) ?? 0;
+    for (let runs = 0; runs === 0 || (runs < WARM_UP_RUNS_MAX && callCount < WARM_UP_CALLS); runs += 1) callCount += await generator.run(1);
+    callCounts.set(port, callCount);
+  }
 }
 
 /** The frames are counted outside the measured time, because a scrape takes CPU time too. */

@@ -4,6 +4,7 @@ import http2 from 'node:http2';
 import net from 'node:net';
 import type { Duplex } from 'node:stream';
 import { Cluster, Redis } from 'ioredis';
+import { unreachable } from '../../../src/base/assert.js';
 import { SeqClient } from '../../../src/client/client.js';
 import { portOf } from '../../jepsen/ports.js';
 import type { Target } from '../servers/server.js';
@@ -46,8 +47,10 @@ export async function connect(options: ClientOptions): Promise<Connection> {
       const socket = net.connect({ host: '127.0.0.1', port: portOf(address), noDelay: true });
       return { call: echoOver(socket), close: () => socket.destroy() };
     }
+    case 'http':
+      throw new Error('the client for HTTP is wrk');
     default:
-      throw new Error(`there is no Node client for ${protocol}`);
+      return unreachable(protocol);
   }
 }
 
