@@ -32,6 +32,6 @@ export class Child<Request extends object, Reply> {
 
 /** The child's side. A rejection ends the process and prints the error. */
 export function answerParent(answer: (request: never) => Promise<unknown>): void {
-  process.on('message', (request: never) => void answer(request).then((reply) => process.send?.(reply)));
+  process.on('message', (request) => void answer(request as never).then((reply) => process.send?.(reply)));
   process.on('disconnect', () => process.exit(0));
 }
