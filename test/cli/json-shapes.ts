@@ -142,6 +142,7 @@ const LATENCY = { p50: 'number', p90: 'number', p99: 'number', p999: 'number', m
 const BENCH = {
   offeredPerSecond: 'number?',
   reachedPerSecond: 'number',
+  clients: 'number',
   callers: 'number?',
   uids: 'number',
   keys: 'number?',

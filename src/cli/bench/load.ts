@@ -217,7 +217,8 @@ class OpenLoop<Reply> {
 export type BenchClient = Pick<SeqClient, 'next' | 'nextMany'>;
 
 export interface BenchCallsOptions {
-  readonly client: BenchClient;
+  /** Chooses the client that makes a call. */
+  readonly clientOf: (callIndex: number) => BenchClient;
   readonly firstUid: bigint;
   readonly uidCount: number;
   readonly orderChecker: OrderChecker;
@@ -241,11 +242,11 @@ export class NextCalls implements Calls<bigint> {
   }
 
   begin(callIndex: number): Promise<bigint> {
-    const { client, uidCount, orderChecker, random } = this.#options;
+    const { clientOf, uidCount, orderChecker, random } = this.#options;
     const index = random.below(uidCount);
     this.#uidIndexes[callIndex] = index;
     orderChecker.begin(index, this.#lowerBounds, callIndex);
-    return client.next(this.#uidAt(index));
+    return clientOf(callIndex).next(this.#uidAt(index));
   }
 
   onReply(callIndex: number, seq: bigint): void {
@@ -273,7 +274,7 @@ export class NextManyCalls implements Calls<Items> {
   }
 
   begin(callIndex: number): Promise<Items> {
-    const { client, uidCount, orderChecker, random } = this.#options;
+    const { clientOf, uidCount, orderChecker, random } = this.#options;
     const uids: UidLike[] = [];
     for (let at = callIndex * this.#batchSize; uids.length < this.#batchSize; at++) {
       const index = random.below(uidCount);
@@ -281,7 +282,7 @@ export class NextManyCalls implements Calls<Items> {
       orderChecker.begin(index, this.#lowerBounds, at);
       uids.push(this.#uidAt(index));
     }
-    return client.nextMany(uids);
+    return clientOf(callIndex).nextMany(uids);
   }
 
   onReply(callIndex: number, items: Items): void {

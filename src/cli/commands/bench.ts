@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { Canceller, type CancelSignal } from '../../base/cancellation.js';
 import { type Clock, every, systemClock } from '../../base/clock.js';
 import { parseDurationMs } from '../../base/duration.js';
@@ -19,6 +20,8 @@ import { addMachineChecks } from './doctor.js';
 
 const RATE_MAX = 10_000_000;
 const CALLERS_MAX = 10_000;
+/** Each client has a connection to every AllocSvr. */
+const CLIENTS_MAX = 1_000;
 /** The order checker needs 8 bytes for each uid. */
 const UIDS_MAX = 10_000_000;
 /** The limit for all callers together at an unlimited rate. */
@@ -63,26 +66,31 @@ export function benchCommand(streams: Streams, choose: Choose): Command {
         .options(LONG_RUNNING_OPTIONS)
         .options(LOAD_OPTIONS)
         .option('rate', { type: 'string', default: '0', describe: 'Calls per second (0 for unlimited)', requiresArg: true })
+        .option('clients', { type: 'string', default: '1', describe: 'Number of clients, each with its own connections', requiresArg: true })
         .option('callers', {
           type: 'string',
           default: '256',
-          describe: 'Number of concurrent callers with --rate 0, each with one call in flight',
+          describe: 'Concurrent callers of each client with --rate 0, each with one call in flight',
           requiresArg: true,
         })
         .option('keys', { type: 'string', describe: `Use N keys (${KEY_PREFIX}0 and so on) instead of uids`, requiresArg: true, conflicts: 'uids' })
         .option('many', { type: 'string', default: '1', describe: 'Uids per call; more than 1 uses nextMany', requiresArg: true })
         .example('$0 bench --yes', 'Run 256 callers for 10 seconds')
+        .example('$0 bench --clients 50 --callers 8 --keys 100000 --yes', 'Play a fleet of 50 clients that count by key')
         .example('$0 bench --rate 20000 --duration 1m --yes -o json', 'Run at a fixed rate and print JSON'),
     (args) =>
       choose(async () => {
         const own = {
           rate: parseInRange('--rate', args.rate, 0, RATE_MAX),
+          clients: parseInRange('--clients', args.clients, 1, CLIENTS_MAX),
           callers: parseInRange('--callers', args.callers, 1, CALLERS_MAX),
           many: parseInRange('--many', args.many, 1, UIDS_PER_REQUEST_MAX),
           keys: args.keys === undefined ? undefined : parseInRange('--keys', args.keys, 1, UIDS_MAX),
         };
-        if (own.rate === 0 && own.callers * own.many > CLOSED_LOOP_UIDS_MAX)
-          throw new SeqError('INVALID_ARGUMENT', `--callers times --many must be at most ${CLOSED_LOOP_UIDS_MAX}, got ${own.callers * own.many}`);
+        const uidsInFlight = own.clients * own.callers * own.many;
+        const product = `${own.clients > 1 ? '--clients times ' : ''}--callers times --many`;
+        if (own.rate === 0 && uidsInFlight > CLOSED_LOOP_UIDS_MAX)
+          throw new SeqError('INVALID_ARGUMENT', `${product} must be at most ${CLOSED_LOOP_UIDS_MAX}, got ${uidsInFlight}`);
         return bench({ ...loadArgs(args), ...own }, streams);
       }),
   );
@@ -111,7 +119,7 @@ export function checkCommand(streams: Streams, choose: Choose): Command {
         (args) =>
           choose(async () => {
             const target = parseLoad(args.load);
-            return checkPerf({ ...loadArgs(args), rate: target.rate, callers: 1, many: 1 }, target, streams);
+            return checkPerf({ ...loadArgs(args), rate: target.rate, clients: 1, callers: 1, many: 1 }, target, streams);
           }),
       )
       .example('$0 check perf --yes', 'Check that the cluster sustains 1,000 numbers per second');
@@ -126,7 +134,7 @@ interface LoadFlags extends ConnectionFlags {
   readonly yes: boolean;
 }
 
-function loadArgs(flags: LoadFlags): Omit<BenchArgs, 'rate' | 'callers' | 'many'> {
+function loadArgs(flags: LoadFlags): Omit<BenchArgs, 'rate' | 'clients' | 'callers' | 'many'> {
   const durationMs = parseTime('--duration', flags.duration, 1);
   const warmUpMs = parseTime('--warm-up', flags['warm-up'], 0);
   const uids = flags.uids === undefined ? undefined : parseInRange('--uids', flags.uids, 1, UIDS_MAX);
@@ -150,6 +158,8 @@ function parseInRange(flag: string, text: string, min: number, max: number): num
 export interface BenchArgs extends ConnectionArgs {
   /** Calls per second, or 0 for unlimited. */
   readonly rate: number;
+  readonly clients: number;
+  /** The callers of each client. */
   readonly callers: number;
   /** How many of the cluster's first uids to draw from. `undefined` selects up to UIDS_DEFAULT. */
   readonly uids: number | undefined;
@@ -189,13 +199,19 @@ async function load(args: BenchArgs, streams: Streams, word: string): Promise<Be
   await confirm({ consequence, word, isConfirmed: args.isConfirmed, flag: '--yes' }, streams);
   quietGrpc();
   await probe(args, systemClock);
-  await using client = await SeqClient.connect({
-    endpoints: args.endpoints,
-    timeoutMs: args.timeoutMs,
-    wire: transportOf(args),
-    strict: args.strict,
-  });
-  const { first, last } = client.status().uids ?? { first: 0n, last: 0n };
+  const options = { endpoints: args.endpoints, timeoutMs: args.timeoutMs, wire: transportOf(args), strict: args.strict };
+  const clients: SeqClient[] = [];
+  try {
+    while (clients.length < args.clients) clients.push(await SeqClient.connect(options));
+    return await loadUntilInterrupted(clients, args, streams);
+  } finally {
+    await Promise.all(clients.map((client) => client.close()));
+  }
+}
+
+async function loadUntilInterrupted(clients: readonly SeqClient[], args: BenchArgs, streams: Streams): Promise<BenchReport> {
+  const { uids, keys } = args;
+  const { first, last } = clients[0]?.status().uids ?? { first: 0n, last: 0n };
   const uidCount = uids ?? Math.min(UIDS_DEFAULT, Number(last - first + 1n));
   if (BigInt(uidCount) > last - first + 1n)
     throw new SeqError('INVALID_ARGUMENT', `--uids must be at most ${last - first + 1n}, the uids of this cluster, got ${uidCount}`);
@@ -204,7 +220,8 @@ async function load(args: BenchArgs, streams: Streams, word: string): Promise<Be
   const onInterrupt = (): void => stop.abort(undefined);
   process.once('SIGINT', onInterrupt);
   try {
-    const counters = keys === undefined ? { client, uids: { first, count: uidCount } } : { client: byKeys(client), uids: { first: 0n, count: keys } };
+    const counters =
+      keys === undefined ? { clients, uids: { first, count: uidCount } } : { clients: clients.map(byKeys), uids: { first: 0n, count: keys } };
     return await runBench({ ...counters, args, streams, stop, clock: systemClock });
   } finally {
     process.removeListener('SIGINT', onInterrupt);
@@ -220,12 +237,19 @@ function keyAt(index: UidLike): string {
   return `${KEY_PREFIX}${index}`;
 }
 
-/** Runs the warm-up and the measured load against the given client. */
-export async function runBench({ client, uids, args, streams, stop, clock }: BenchOptions): Promise<BenchReport> {
+/** Runs the warm-up and the measured load against the given clients. */
+export async function runBench({ clients, uids, args, streams, stop, clock }: BenchOptions): Promise<BenchReport> {
   const orderChecker = new OrderChecker({ firstUid: uids.first, uidCount: uids.count });
   const { rate, callers, many, warmUpMs, durationMs } = args;
-  const concurrency = rate === 0 ? callers : Math.min(CALLS_IN_FLIGHT_MAX, Math.ceil(OPEN_LOOP_UIDS_MAX / many));
-  const callsOptions = { client, firstUid: uids.first, uidCount: uids.count, orderChecker, random: systemRandom, concurrency };
+  const concurrency = rate === 0 ? clients.length * callers : Math.min(CALLS_IN_FLIGHT_MAX, Math.ceil(OPEN_LOOP_UIDS_MAX / many));
+  // A caller keeps its client. At a fixed rate there are no callers, and the clients take turns.
+  let turn = 0;
+  const clientOf = (callIndex: number): BenchClient => {
+    const client = clients[(rate === 0 ? callIndex : turn++) % clients.length];
+    assert(client !== undefined, 'a benchmark has at least one client');
+    return client;
+  };
+  const callsOptions = { clientOf, firstUid: uids.first, uidCount: uids.count, orderChecker, random: systemRandom, concurrency };
   const calls: LoadOptions['calls'] = many === 1 ? new NextCalls(callsOptions) : new NextManyCalls(callsOptions, many);
   const load = { clock, calls, ratePerSecond: rate, concurrency, stop };
   if (warmUpMs > 0) await runLoad({ ...load, durationMs: warmUpMs }, new LoadStats());
@@ -241,7 +265,7 @@ export async function runBench({ client, uids, args, streams, stop, clock }: Ben
 }
 
 interface BenchOptions {
-  readonly client: BenchClient;
+  readonly clients: readonly BenchClient[];
   readonly uids: { readonly first: bigint; readonly count: number };
   readonly args: BenchArgs;
   readonly streams: Streams;
@@ -257,13 +281,14 @@ interface LoadResult {
 }
 
 function reportOf(
-  { rate, callers, many, keys, strict, warmUpMs, durationMs }: BenchArgs,
+  { rate, clients, callers, many, keys, strict, warmUpMs, durationMs }: BenchArgs,
   { stats, orderChecker, uidCount, isInterrupted }: LoadResult,
 ) {
   const { latency, failures, failedCount, lateCount, unmadeCount, tookMs, callsPerSecond } = stats;
   return {
     offeredPerSecond: rate === 0 ? undefined : rate * many,
     reachedPerSecond: Math.round(callsPerSecond * many),
+    clients,
     callers: rate === 0 ? callers : undefined,
     uids: keys === undefined ? uidCount : 0,
     keys,

@@ -162,6 +162,8 @@ describe('program', function () {
     [['dev', '--allocs', '2.5'], "--allocs must be a whole number, got '2.5'"],
     [['dev', '--data', ''], "--data must name a new or empty folder, or one that seqsvr dev made, got ''"],
     [['bench', '--rate', 'x', '--yes'], "--rate must be a whole number, got 'x'"],
+    [['bench', '--clients', '0', '--yes'], '--clients must be in [1, 1000], got 0'],
+    [['bench', '--clients', '1000', '--callers', '1001', '--yes'], '--clients times --callers times --many must be at most 1000000, got 1001000'],
     [['bench', '--many', '10001', '--yes'], '--many must be in [1, 10000], got 10001'],
     [['bench', '--duration', '0s', '--yes'], '--duration must be 1ms to 24h, got 0s'],
     [['bench', '--warm-up', '25h', '--yes'], '--warm-up must be 0ms to 24h, got 25h'],

@@ -22,6 +22,7 @@ const ARGS: BenchArgs = {
   isTimeoutGiven: true,
   output: 'table',
   rate: 0,
+  clients: 1,
   callers: 4,
   uids: 10,
   warmUpMs: 0,
@@ -97,6 +98,15 @@ describe('seqctl bench', () => {
     }
   });
 
+  it('gives each client its own callers, and lets the clients take turns at a fixed rate', async () => {
+    const [closed, open] = [new World(), new World()];
+    const report = await closed.run(BigInt, { clients: 3, callers: 2, durationMs: 10 });
+    expect(report).to.include({ clients: 3, callers: 2, callCount: 60, violationCount: 0 });
+    expect(closed.callCounts).to.deep.equal([20, 20, 20]);
+    await open.run(BigInt, { clients: 3, rate: 100, durationMs: 120 });
+    expect(open.callCounts).to.deep.equal([4, 4, 4]);
+  });
+
   it('takes nothing unless it is meant: nobody there to confirm it', async () => {
     await using server = await MemorySeqServer.start();
     const { streams } = printed();
@@ -113,8 +123,8 @@ describe('seqctl bench', () => {
     const report = JSON.parse(out.join('')) as Record<string, unknown>;
     expect(report).to.include({ kind: 'Bench', violationCount: 0, failedCount: 0 });
     out.length = 0;
-    expect(await bench({ ...args, uids: undefined }, streams)).to.equal(0);
-    expect(JSON.parse(out.join(''))).to.include({ apiVersion: 'seqsvr/v1', uids: 100 });
+    expect(await bench({ ...args, uids: undefined, clients: 3 }, streams)).to.equal(0);
+    expect(JSON.parse(out.join(''))).to.include({ apiVersion: 'seqsvr/v1', uids: 100, clients: 3 });
     const refused = await bench({ ...args, uids: 101 }, streams).catch((error: Error) => error);
     expect(String(refused)).to.include('--uids must be at most 100, the uids of this cluster, got 101');
   });
@@ -159,6 +169,8 @@ class World {
   readonly clock = new VirtualClock();
   readonly stop = new Canceller();
   readonly talk: string[];
+  /** The calls of `next`, by client. */
+  readonly callCounts: number[] = [];
   readonly #voices: ReturnType<typeof printed>['streams'];
   readonly #answerAfterMs: (at: number) => number;
   #report: BenchReport | undefined;
@@ -173,17 +185,25 @@ class World {
     let asked = 0;
     const later = <Value>(value: Value): Promise<Value> =>
       new Promise((resolve) => void this.clock.after(this.#answerAfterMs(asked), () => resolve(value)));
-    const client: BenchClient = {
+    const clientAt = (at: number): BenchClient => ({
       next: async () => {
+        this.callCounts[at] = (this.callCounts[at] ?? 0) + 1;
         const came = await later(answer(++asked));
         if (came instanceof SeqError) throw came;
         return came;
       },
       nextMany: (uids) => later(uids.map(() => answer(++asked))),
-    };
+    });
     const all = { ...ARGS, ...args };
     const uids = { first: 100n, count: all.uids ?? 0 };
-    const options = { client, uids, args: all, streams: this.#voices, stop: this.stop, clock: turningClock(this.clock) };
+    const options = {
+      clients: Array.from({ length: all.clients }, (_, at) => clientAt(at)),
+      uids,
+      args: all,
+      streams: this.#voices,
+      stop: this.stop,
+      clock: turningClock(this.clock),
+    };
     this.#report = await whileTimePasses(this.clock, runBench(options), 10_000);
     return this.#report;
   }
