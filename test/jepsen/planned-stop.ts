@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SeqClient } from '../../src/client/client.js';
 import { DEFAULT_GEOMETRY, sectionCountOf } from '../../src/model/geometry.js';
 import { SeededRandom } from '../unit/seeded-random.js';
 import { TestCluster } from './cluster.js';
+import { meteredPlace, type Turns, turnsIn } from './turns.js';
 import { until } from './until.js';
 
 export const DEFAULT_SECTIONS = sectionCountOf(DEFAULT_GEOMETRY);
@@ -12,7 +12,6 @@ const LIMIT_MS = 120_000;
 const UIDS_PER_CALL = 2_000;
 /** The pause between two calls of the caller that keeps running during the stop. */
 const PACE_MS = 5;
-const METER = new URL('./turn-meter.js', import.meta.url).href;
 const STOPPED = 'alloc-1';
 
 export interface StopOptions {
@@ -23,6 +22,8 @@ export interface StopOptions {
   readonly uidsPerUsed: number;
   /** With 1, the only AllocSvr is stopped and started again. */
   readonly allocCount: number;
+  /** Whether to record what ran in the longest turns. */
+  readonly isTraced?: boolean;
 }
 
 export interface LiveStop {
@@ -40,18 +41,6 @@ export interface LiveStop {
   readonly nodes: readonly ({ readonly name: string } & Turns)[];
 }
 
-/** What turn-meter.ts reports. Only Linux reports CPU time and the wait for a core. */
-interface Turns {
-  /** A node's longest event loop turn. It includes time in which the machine ran something else. */
-  readonly longestMs: number;
-  /** The most CPU time that its main thread used in one turn. */
-  readonly longestCpuMs: number;
-  /** The CPU time of its main thread during the measurement. */
-  readonly cpuMs: number;
-  /** Its highest resident memory since it started. */
-  readonly peakBytes: number;
-}
-
 /** Stops a real AllocSvr cleanly, and checks that every uid in use continues where it was. */
 export async function liveStop(options: StopOptions): Promise<LiveStop> {
   const { sectionCount, allocCount } = options;
@@ -61,7 +50,7 @@ export async function liveStop(options: StopOptions): Promise<LiveStop> {
       awaitAllocs: allocCount,
       ...(sectionCount === DEFAULT_SECTIONS ? {} : { geometry: { lastUid: sectionCount * uidsPerSection - 1 } }),
     },
-    placeOf: () => ({ host: '127.0.0.1', env: { NODE_OPTIONS: `--import=${METER}` } }),
+    placeOf: () => meteredPlace(options),
   });
   const endpoints = cluster.storeEndpoints.split(',');
   const patient = SeqClient.lazy({ endpoints, timeoutMs: LIMIT_MS, retry: { maxAttempts: 1_000 } });
@@ -154,8 +143,4 @@ async function restart(cluster: TestCluster, endpoints: readonly string[], uid: 
   } finally {
     await client.close();
   }
-}
-
-async function turnsIn(log: string): Promise<Turns> {
-  return JSON.parse(await until(`${log} has the longest turn`, LIMIT_MS, () => /"turns":(\{.*?\})/.exec(readFileSync(log, 'utf8'))?.[1])) as Turns;
 }

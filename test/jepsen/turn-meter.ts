@@ -1,46 +1,61 @@
 import { existsSync, openSync, readSync, writeSync } from 'node:fs';
+import { TurnTrace } from './turn-trace.js';
+import type { LongTurn, Turns } from './turns.js';
 
-// Preloaded into a node. The first SIGUSR2 starts the measurement; the second, or the exit, logs the longest turn.
-const SAMPLE_EVERY_MS = 5;
-/** On Linux, the first two fields are how long this thread has run and how long it has waited for a core, in ns. */
+// Preloaded into a node. One SIGUSR2 starts a measurement; the next, or the exit, ends it and logs its longest turns.
+
+/** On Linux, the first field is how long this thread has run, in ns. */
 const SCHEDSTAT = '/proc/thread-self/schedstat';
+/** Shorter turns are only counted. */
+const LONG_TURN_MS = 1;
+const LONG_TURNS_LOGGED = 50;
 
 const schedstat = existsSync(SCHEDSTAT) ? openSync(SCHEDSTAT, 'r') : undefined;
 const buffer = Buffer.alloc(128);
-const turns = { longestMs: 0, longestOwnMs: 0, longestCpuMs: 0, cpuMs: 0, peakBytes: 0 };
-let last: ReturnType<typeof read> | undefined;
+let finish: (() => Turns) | undefined;
 
-process.on('SIGUSR2', () => (last === undefined ? start() : report()));
+process.on('SIGUSR2', () => (finish === undefined ? start() : report()));
 process.on('exit', report);
 
 function start(): void {
-  last = read();
-  setInterval(sample, SAMPLE_EVERY_MS).unref();
+  const trace = process.env['SEQSVR_TRACE_TURNS'] === undefined ? undefined : new TurnTrace();
+  const long: (LongTurn & { readonly fromMs: number; readonly toMs: number })[] = [];
+  const firstCpuMs = threadCpuMs();
+  let [turnCount, lastCpuMs, fromMs] = [0, firstCpuMs, performance.now()];
+  // An immediate without a reference runs once in every turn of the event loop, and causes no turn itself.
+  let immediate = setImmediate(endTurn).unref();
+  function endTurn(): void {
+    const cpuMs = threadCpuMs();
+    const toMs = performance.now();
+    if (cpuMs - lastCpuMs >= LONG_TURN_MS) long.push({ cpuMs: cpuMs - lastCpuMs, fromMs, toMs });
+    turnCount += 1;
+    lastCpuMs = cpuMs;
+    fromMs = toMs;
+    immediate = setImmediate(endTurn).unref();
+  }
+  finish = () => {
+    endTurn();
+    clearImmediate(immediate);
+    trace?.stop();
+    const longest = long.sort((one, other) => other.cpuMs - one.cpuMs).slice(0, LONG_TURNS_LOGGED);
+    return {
+      turnCount,
+      cpuMs: lastCpuMs - firstCpuMs,
+      longestCpuMs: longest[0]?.cpuMs ?? (schedstat === undefined ? 0 : LONG_TURN_MS),
+      longest: longest.map((turn) => ({ cpuMs: turn.cpuMs, ...(trace && { calls: trace.callsIn(turn) }) })),
+      peakBytes: process.resourceUsage().maxRSS * 1024,
+    };
+  };
 }
 
-function sample(): void {
-  const now = read();
-  const { atMs, waitedMs, ranMs } = last ?? now;
-  turns.longestCpuMs = Math.max(turns.longestCpuMs, now.ranMs - ranMs);
-  turns.cpuMs += now.ranMs - ranMs;
-  turns.longestMs = Math.max(turns.longestMs, now.atMs - atMs);
-  turns.longestOwnMs = Math.max(turns.longestOwnMs, now.atMs - atMs - (now.waitedMs - waitedMs));
-  last = now;
-}
-
-/** Reads again if the thread lost its core in between, because that wait would count for the wrong turn. */
-function read(): { readonly atMs: number; readonly ranMs: number; readonly waitedMs: number } {
-  const reading = { ...readSchedstat(), atMs: performance.now() };
-  return readSchedstat().waitedMs === reading.waitedMs ? reading : read();
-}
-
-function readSchedstat(): { readonly ranMs: number; readonly waitedMs: number } {
-  const text = schedstat === undefined ? '0 0' : buffer.toString('latin1', 0, readSync(schedstat, buffer, { position: 0 }));
-  const [ranNs, waitedNs] = text.split(' ');
-  return { ranMs: Number(ranNs) / 1e6, waitedMs: Number(waitedNs) / 1e6 };
+function threadCpuMs(): number {
+  if (schedstat === undefined) return 0;
+  // The kernel updates the file only every few ms, and whenever the thread asks for the CPU time of its process.
+  process.cpuUsage();
+  return Number.parseInt(buffer.toString('latin1', 0, readSync(schedstat, buffer, 0, buffer.length, 0)), 10) / 1e6;
 }
 
 function report(): void {
-  turns.peakBytes = process.resourceUsage().maxRSS * 1024;
-  writeSync(2, `${JSON.stringify({ turns })}\n`);
+  if (finish !== undefined) writeSync(2, `${JSON.stringify({ turns: finish() })}\n`);
+  finish = undefined;
 }

@@ -17,9 +17,11 @@ import { runCrowd } from '../jepsen/crowd.js';
 import { DEFAULT_SECTIONS, type LiveStop, liveStop, type StopOptions } from '../jepsen/planned-stop.js';
 import { plannedStop } from './planned-stop.js';
 import { ScaledSet } from './set.js';
+import { measureTurns, type Phase } from './turns.js';
 
 const ALLOCS = 300;
 const RUNS = 21;
+const TURNS_SHOWN = 8;
 /** Numbers a second of the hottest uid of a section, for the raises. */
 const HOT_RATES = [1, 10, 100, 1_000];
 
@@ -217,6 +219,26 @@ async function crowd({ clientCount, overMs }: { readonly clientCount: number; re
 const seconds = (time: number): string => `${(time / 1_000).toFixed(2)} s`;
 const megabytes = (count: number): string => `${Math.round(count / 2 ** 20)} MiB`;
 
+function showTurns(nodes: Phase): void {
+  for (const { name, cpuMs, turnCount, longest, peakBytes } of nodes) {
+    const times = longest.slice(0, TURNS_SHOWN).map((turn) => turn.cpuMs.toFixed(1));
+    line(`${name}: CPU; turns; memory; the longest in ms of CPU`, `${seconds(cpuMs)}; ${turnCount}; ${megabytes(peakBytes)}; ${times.join(' ')}`);
+    for (const turn of longest.slice(0, TURNS_SHOWN)) if (turn.calls) console.log([`    ${ms(turn.cpuMs)}`, ...turn.calls].join('\n      '));
+  }
+}
+
+async function turns(options: Parameters<typeof measureTurns>[0]): Promise<void> {
+  console.log('3 real StoreSvrs and 3 AllocSvrs, with 10,000 calls a second in all key sections, scrapes and raises');
+  const { restMs, moveMs, drainMs, phases } = await measureTurns(options);
+  for (const [name, phase] of Object.entries(phases)) {
+    console.log(`\n${name === 'first' ? 'the first move' : name}`);
+    showTurns(phase);
+  }
+  goal('longest turn at rest', restMs <= 2, `${ms(restMs)} of CPU (goal: at most 2 ms)`);
+  goal('longest turn while a section moves', moveMs <= 5, `${ms(moveMs)} of CPU (goal: at most 5 ms)`);
+  goal('longest turn while an AllocSvr is drained and refilled', drainMs <= 5, `${ms(drainMs)} of CPU (goal: at most 5 ms)`);
+}
+
 /** Stops one AllocSvr, or restarts the only one. The goals for time apply up to the default size. */
 async function stop(options: StopOptions): Promise<LiveStop> {
   const { sectionCount, usedCount, uidsPerUsed, allocCount } = options;
@@ -227,11 +249,7 @@ async function stop(options: StopOptions): Promise<LiveStop> {
   line('from SIGTERM to the exit', seconds(stopMs));
   if (startMs === undefined) line('calls during the stop, and the slowest', `${callCount}, ${ms(slowestCallMs)}`);
   else line('from the start to the first answer', seconds(startMs));
-  for (const { name, cpuMs, longestCpuMs, longestMs, peakBytes } of nodes)
-    line(
-      `${name}: CPU; longest turn in CPU and wall time; memory`,
-      `${seconds(cpuMs)}; ${ms(longestCpuMs)}, ${ms(longestMs)}; ${megabytes(peakBytes)}`,
-    );
+  showTurns(nodes);
   if (errors[0] !== undefined) line('first error', errors[0]);
   const title = `${what}, ${sectionCount} sections`;
   goal(
@@ -268,22 +286,27 @@ const flags = yargs(process.argv.slice(2))
     over: { type: 'string', implies: 'clients', describe: 'Spread their arrival over this time, such as 10s (default: all at once)' },
     stop: { type: 'boolean', conflicts: 'clients', describe: 'Stop one of two real AllocSvrs under load' },
     restart: { type: 'boolean', conflicts: ['clients', 'stop'], describe: 'Restart the only real AllocSvr' },
+    turns: { type: 'boolean', conflicts: ['clients', 'stop', 'restart'], describe: 'Measure the longest turns of real AllocSvrs under load' },
+    seconds: { type: 'number', implies: 'turns', describe: 'With --turns: the time to warm up, and the time at rest (default: 10)' },
+    trace: { type: 'boolean', describe: 'With --turns, --stop or --restart: show what ran in the longest turns' },
     sections: { type: 'number', describe: `With --stop or --restart: sections of the set (default: ${DEFAULT_SECTIONS})` },
     used: { type: 'number', describe: 'With --stop or --restart: sections in use (default: all)' },
     uids: { type: 'number', describe: 'With --stop or --restart: random uids in each section in use (default: 1)' },
     tenfold: { type: 'boolean', describe: 'With --stop or --restart: repeat with ten times the sections, and compare' },
   })
-  .check(({ clients = 1, sections = DEFAULT_SECTIONS, used = sections, uids = 1 }) => {
-    if (![clients, sections, used, uids].every((count) => Number.isInteger(count) && count > 0)) return 'counts must be whole numbers from 1';
+  .check(({ clients = 1, sections = DEFAULT_SECTIONS, used = sections, uids = 1, seconds: time = 1 }) => {
+    if (![clients, sections, used, uids, time].every((count) => Number.isInteger(count) && count > 0)) return 'counts must be whole numbers from 1';
     return used <= sections || `--used must be at most --sections, got ${used} and ${sections}`;
   })
   .version(false)
   .strict()
   .parseSync();
-if (flags.clients !== undefined) await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
+const isTraced = flags.trace === true;
+if (flags.turns) await turns({ seconds: flags.seconds ?? 10, isTraced });
+else if (flags.clients !== undefined) await crowd({ clientCount: flags.clients, overMs: parseDurationMs(flags.over ?? '0s') });
 else if (flags.stop || flags.restart) {
   const { sections: sectionCount = DEFAULT_SECTIONS, used: usedCount = sectionCount, uids: uidsPerUsed = 1 } = flags;
-  await (flags.tenfold ? tenfold : stop)({ sectionCount, usedCount, uidsPerUsed, allocCount: flags.stop ? 2 : 1 });
+  await (flags.tenfold ? tenfold : stop)({ sectionCount, usedCount, uidsPerUsed, allocCount: flags.stop ? 2 : 1, isTraced });
 } else inProcess();
 console.log(`\n${goals.join('\n')}`);
 process.exitCode = goals.some((text) => text.startsWith('MISS')) ? 1 : 0;

@@ -1,0 +1,117 @@
+import { SeqClient } from '../../src/client/client.js';
+import { DEFAULT_GEOMETRY, sectionCountOf } from '../../src/model/geometry.js';
+import { TestCluster } from '../jepsen/cluster.js';
+import { meteredPlace, type Turns, turnsIn } from '../jepsen/turns.js';
+import { pause } from '../jepsen/until.js';
+
+const CALLS_PER_SECOND = 10_000;
+const KEY_COUNT = 100_000;
+const KEYS_PER_SWEEP_CALL = 1_000;
+/** Calls that a stalled load process does not make up for, because its burst would be the longest turn. */
+const BURST_MAX = 100;
+const SCRAPE_EVERY_MS = 1_000;
+const RAISE_EVERY_MS = 250;
+/** Most of a first window, so that it makes a raise due. */
+const RAISING_RANGE = 9_000;
+const FIRST_KEY_SECTION = sectionCountOf(DEFAULT_GEOMETRY);
+
+/** The turns of each AllocSvr in one phase. */
+export type Phase = readonly ({ readonly name: string } & Turns)[];
+
+export interface TurnFigures {
+  /** The longest turn of any AllocSvr in CPU time: at rest, while one section moves, and while a node is drained and refilled. */
+  readonly restMs: number;
+  readonly moveMs: number;
+  readonly drainMs: number;
+  /** `first` is the first move of the processes, whose code is not compiled yet. */
+  readonly phases: Readonly<Record<'first' | 'rest' | 'move' | 'drain', Phase>>;
+}
+
+/**
+ * Measures the turns of three AllocSvrs with default settings that serve keys in all key sections, are scraped and raise.
+ * `seconds` is the length of the warm-up and of the phase at rest.
+ */
+export async function measureTurns({ seconds, isTraced = false }: { readonly seconds: number; readonly isTraced?: boolean }): Promise<TurnFigures> {
+  const cluster = await TestCluster.start({
+    storeConfig: { awaitAllocs: 3 },
+    extraPorts: ['adminListen'],
+    placeOf: (name) => (name.startsWith('alloc') ? meteredPlace({ isTraced }) : { host: '127.0.0.1' }),
+  });
+  try {
+    await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 30_000 });
+    for (let at = 0; at < KEY_COUNT; at += KEYS_PER_SWEEP_CALL)
+      await client.nextManyKeys(Array.from({ length: KEYS_PER_SWEEP_CALL }, (_, offset) => keyAt(at + offset)));
+    const phases = await underLoad({ cluster, client }, () => runPhases(cluster, seconds * 1_000));
+    const longestOf = (phase: Phase): number => Math.max(...phase.map(({ longestCpuMs }) => longestCpuMs));
+    return { restMs: longestOf(phases.rest), moveMs: longestOf(phases.move), drainMs: longestOf(phases.drain), phases };
+  } finally {
+    await cluster.dispose();
+  }
+}
+
+async function runPhases(cluster: TestCluster, restMs: number): Promise<TurnFigures['phases']> {
+  const { allocNames } = cluster;
+  let index = 0;
+  const measure = async (act: () => Promise<unknown>): Promise<Phase> => {
+    for (const name of allocNames) cluster.signal(name, 'SIGUSR2');
+    await act();
+    for (const name of allocNames) cluster.signal(name, 'SIGUSR2');
+    const at = index++;
+    return Promise.all(allocNames.map(async (name) => ({ name, ...(await turnsIn(cluster.logOf(name), at)) })));
+  };
+  const seqctl = async (line: string): Promise<void> => {
+    const { code, stderr } = await cluster.run(...line.split(' '), '--endpoints', cluster.storeEndpoints);
+    if (code !== 0) throw new Error(`seqctl ${line} ended with ${code}: ${stderr}`);
+  };
+  // Each AllocSvr sends the section once and receives it once.
+  const moveAround = async (): Promise<void> => {
+    const owned = await Promise.all(allocNames.map((name) => cluster.sectionsOf(name, name)));
+    const owner = owned.findIndex((sections) => sections.some((section) => section === FIRST_KEY_SECTION));
+    for (const step of [1, 2, 3]) await seqctl(`section move ${FIRST_KEY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
+  };
+  await pause(restMs);
+  const first = await measure(moveAround);
+  const rest = await measure(() => pause(restMs));
+  const move = await measure(moveAround);
+  const drain = await measure(async () => {
+    for (const line of ['alloc drain alloc-1', 'alloc resume alloc-1', 'section rebalance --yes']) await seqctl(line);
+    await cluster.untilServing();
+  });
+  return { first, rest, move, drain };
+}
+
+/** Runs `during` beside calls, scrapes and raises. Throws if one of them fails. */
+async function underLoad<Value>(
+  { cluster, client }: { readonly cluster: TestCluster; readonly client: SeqClient },
+  during: () => Promise<Value>,
+): Promise<Value> {
+  const failed = new AbortController();
+  const fail = (error: unknown): void => failed.abort(error);
+  const randomKey = () => client.key(keyAt(Math.floor(Math.random() * KEY_COUNT)));
+  let [calledUntilMs, scrapeCount, raiseCount] = [performance.now(), 0, 0];
+  const call = (): void => {
+    const count = Math.floor(((performance.now() - calledUntilMs) * CALLS_PER_SECOND) / 1_000);
+    calledUntilMs += (count * 1_000) / CALLS_PER_SECOND;
+    for (let at = 0; at < Math.min(count, BURST_MAX); at++) randomKey().next().catch(fail);
+  };
+  const scrape = async (): Promise<void> => {
+    const response = await fetch(`http://${cluster.addressOf(cluster.allocNames[scrapeCount++ % 3]!, 'adminListen')}/metrics`);
+    if (!(await response.text()).includes('seqsvr_alloc_raises_total')) throw new Error(`a scrape failed with status ${response.status}`);
+  };
+  const timers = [
+    setInterval(call, 1),
+    setInterval(() => void scrape().catch(fail), SCRAPE_EVERY_MS / 3),
+    setInterval(() => void client.key(`range/${raiseCount++}`).nextRange(RAISING_RANGE).catch(fail), RAISE_EVERY_MS),
+  ];
+  try {
+    const value = await during();
+    failed.signal.throwIfAborted();
+    return value;
+  } finally {
+    for (const timer of timers) clearInterval(timer);
+  }
+}
+
+function keyAt(index: number): string {
+  return `inbox/${index}`;
+}
