@@ -31,6 +31,7 @@ const NO_VITALS: NodeVitals = {
   raiseCount: 0n,
   reservationCount: 0,
   stableLagMs: 0,
+  gateways: [],
 };
 
 /** The parts of an AllocSvr that telemetry reads. */

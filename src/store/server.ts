@@ -7,7 +7,7 @@ import type { LeaseTerms } from '../model/lease.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
 import { Health } from '../rpc/server/health.js';
 import { type RpcServer, type ServerStats, sumServerStats } from '../rpc/server/server.js';
-import { Handlers } from '../rpc/server/service.js';
+import { Handlers, type Service } from '../rpc/server/service.js';
 import { grpcTransport, type Transport } from '../rpc/transport.js';
 import { type DiskUse, storeAdminService, storeStatus } from './api/admin-service.js';
 import { placementService } from './api/placement-service.js';
@@ -64,6 +64,8 @@ export interface StoreServerOptions {
   readonly diskUse?: () => DiskUse | undefined;
   /** The admin port's part of the status. */
   readonly adminStatus?: (() => Partial<GetStatusResponse> | undefined) | undefined;
+  /** Creates the service of the console, if there is one. */
+  readonly consoleService?: ((handlers: Handlers) => Service) | undefined;
   /** Creates the arbiter, which is active while this node is the leader. */
   readonly makeArbiter: (node: StoreNode) => { readonly authority: Authority; readonly placement: PlacementPort };
   readonly clock: Clock;
@@ -159,6 +161,7 @@ export class StoreServer {
       // Raft picks its election timeout from [min, 2 x min).
       placementService({ ...options, electionMaxMs: options.electionMinMs * 2, node, authority, placement, routes, handlers }),
       health.service(handlers),
+      ...(options.consoleService === undefined ? [] : [options.consoleService(handlers)]),
     ];
     const server = await wire.serve({ address: options.listen, services, clock });
     const peerServer = await peerWire

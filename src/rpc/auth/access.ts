@@ -94,6 +94,7 @@ export const ACCESS: ReadonlyMap<string, Rule> = new Map([
     'RaiseWriteTimeout',
     'RecordImport',
   ]),
+  ...rows('seqsvr.v1.ConsoleService', { roles: ['alloc', 'gateway'], isAudited: false }, ['CheckIn']),
   ...rows('grpc.health.v1.Health', ANYONE, ['Check', 'Watch']),
 ]);
 

@@ -17,8 +17,8 @@ import {
 /** Who may do what, once more and by hand: a slip in the table under test must not be a slip here. */
 const MAY: Readonly<Record<Role, RegExp>> = {
   client: /^(SeqService\/|RouteService\/|Health\/)/,
-  gateway: /^(SeqService\/|RouteService\/|Health\/)/,
-  alloc: /^(SeqService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
+  gateway: /^(SeqService\/|ConsoleService\/|RouteService\/|Health\/)/,
+  alloc: /^(SeqService\/|ConsoleService\/|StoreService\/|HandoffService\/|RouteService\/|Health\/)/,
   store: /^(PeerService\/|AdminService\/(GetStatus|TransferLeader|SaveSnapshot)$|RouteService\/|Health\/)/,
   admin: /^(SeqService\/|RouteService\/|AdminService\/|PlacementService\/|Health\/)/,
   monitor: /^(RouteService\/|AdminService\/(GetStatus|ListMembers)$|PlacementService\/(Get|List|Diff)|Health\/)/,

@@ -73,11 +73,46 @@ export interface NodeVitals {
   reservationCount: number;
   /** AllocSvr: the age of the oldest open reservation, which holds `stable` back. 0: none is open. */
   stableLagMs: number;
+  /** AllocSvr: its operations. Absent before release 0.3.0. */
+  calls?:
+    | CallCounts
+    | undefined;
+  /** StoreSvr: the gateways that have checked in. AllocSvr: its own ports for HTTP and Redis' protocol, if it has any. */
+  gateways: GatewayStatus[];
 }
 
 export interface NodeVitals_CertificateSecondsLeftEntry {
   key: string;
   value: number;
+}
+
+/** The calls of a process since it started. Redirects and invalid calls count as neither served nor refused. */
+export interface CallCounts {
+  /** Calls that succeeded. */
+  servedCount: number;
+  /** Calls that failed because the service was unavailable, overloaded or too slow. */
+  refusedCount: number;
+  /** Calls that are waiting for their answer now. */
+  waitingCount: number;
+}
+
+export interface GatewayStatus {
+  /** The node's name in its configuration. */
+  name: string;
+  /** The name of its machine, which tells apart gateways that share one configuration. */
+  host: string;
+  /** The program's version. */
+  version: string;
+  /** Milliseconds since the process started. */
+  uptimeMs: bigint;
+  /** The protocols that it serves: grpc, http or redis. */
+  protocols: string[];
+  /** The calls that it has forwarded to AllocSvrs. Each counts once, after all retries. */
+  calls?:
+    | CallCounts
+    | undefined;
+  /** Set by the StoreSvr: the age of this status. */
+  heardMsAgo: number;
 }
 
 export interface Alarm {
@@ -692,6 +727,8 @@ function createBaseNodeVitals(): NodeVitals {
     raiseCount: 0n,
     reservationCount: 0,
     stableLagMs: 0,
+    calls: undefined,
+    gateways: [],
   };
 }
 
@@ -724,6 +761,12 @@ export const NodeVitals: MessageFns<NodeVitals> = {
     }
     if (message.stableLagMs !== 0) {
       writer.uint32(48).uint32(message.stableLagMs);
+    }
+    if (message.calls !== undefined) {
+      CallCounts.encode(message.calls, writer.uint32(58).fork()).join();
+    }
+    for (const v of message.gateways) {
+      GatewayStatus.encode(v!, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -802,6 +845,22 @@ export const NodeVitals: MessageFns<NodeVitals> = {
             message.stableLagMs = reader.uint32();
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.calls = CallCounts.decode(reader, reader.uint32());
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.gateways.push(GatewayStatus.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -857,6 +916,189 @@ export const NodeVitals_CertificateSecondsLeftEntry: MessageFns<NodeVitals_Certi
             }
 
             message.value = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCallCounts(): CallCounts {
+  return { servedCount: 0, refusedCount: 0, waitingCount: 0 };
+}
+
+export const CallCounts: MessageFns<CallCounts> = {
+  encode(message: CallCounts, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.servedCount !== 0) {
+      writer.uint32(9).double(message.servedCount);
+    }
+    if (message.refusedCount !== 0) {
+      writer.uint32(17).double(message.refusedCount);
+    }
+    if (message.waitingCount !== 0) {
+      writer.uint32(24).uint32(message.waitingCount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CallCounts {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCallCounts();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 9) {
+              break;
+            }
+
+            message.servedCount = reader.double();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.refusedCount = reader.double();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.waitingCount = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseGatewayStatus(): GatewayStatus {
+  return { name: "", host: "", version: "", uptimeMs: 0n, protocols: [], calls: undefined, heardMsAgo: 0 };
+}
+
+export const GatewayStatus: MessageFns<GatewayStatus> = {
+  encode(message: GatewayStatus, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.host !== "") {
+      writer.uint32(18).string(message.host);
+    }
+    if (message.version !== "") {
+      writer.uint32(26).string(message.version);
+    }
+    if (message.uptimeMs !== 0n) {
+      if (BigInt.asUintN(64, message.uptimeMs) !== message.uptimeMs) {
+        throw new globalThis.Error("value provided for field message.uptimeMs of type uint64 too large");
+      }
+      writer.uint32(32).uint64(message.uptimeMs);
+    }
+    for (const v of message.protocols) {
+      writer.uint32(42).string(v!);
+    }
+    if (message.calls !== undefined) {
+      CallCounts.encode(message.calls, writer.uint32(50).fork()).join();
+    }
+    if (message.heardMsAgo !== 0) {
+      writer.uint32(56).uint32(message.heardMsAgo);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GatewayStatus {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGatewayStatus();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.host = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.version = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.uptimeMs = reader.uint64() as bigint;
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.protocols.push(reader.string());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.calls = CallCounts.decode(reader, reader.uint32());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.heardMsAgo = reader.uint32();
             continue;
           }
         }
