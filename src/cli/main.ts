@@ -1,4 +1,7 @@
 #!/usr/bin/env node
-import { runAndExit } from './program.js';
+import { ignoreRotationSignals } from '../daemon/signals.js';
 
+// Handle the signals BEFORE the program is loaded, which takes long on a busy machine.
+ignoreRotationSignals();
+const { runAndExit } = await import('./program.js');
 await runAndExit(process.argv.slice(2));

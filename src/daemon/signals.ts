@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { isatty } from 'node:tty';
 import { type Clock, every } from '../base/clock.js';
 
@@ -12,6 +13,9 @@ const PARENT_CHECK_EVERY_MS = 500;
 
 /** The file descriptors of stdin, stdout and stderr. */
 const STANDARD_FDS = [0, 1, 2];
+
+/** Node's flags that open its debugger, or preload a module that may do so. */
+const DEBUGGER_FLAGS = /(?:^|[\s"])(?:--inspect(?:-brk|-wait)?|-r|--require|--import)(?:[=\s"]|$)/;
 
 /** The user's shutdown requests. The first asks for a graceful stop, the second forces it. */
 export interface ShutdownSignals {
@@ -72,6 +76,18 @@ export function listenForShutdown({
       for (const [signal, handle] of handlers) process.off(signal, handle);
     },
   };
+}
+
+/**
+ * Ignores the signals with which log rotation asks other daemons to reopen their files. Without handlers, SIGUSR2 and
+ * SIGHUP end the process, and SIGUSR1 opens Node's debugger, which asks for no credentials.
+ */
+export function ignoreRotationSignals(): void {
+  for (const signal of ['SIGUSR1', 'SIGUSR2', ...(hasTerminal() ? [] : ['SIGHUP'])]) process.on(signal, () => undefined);
+  if (!process.features.inspector || DEBUGGER_FLAGS.test([...process.execArgv, process.env['NODE_OPTIONS']].join(' '))) return;
+  // A SIGUSR1 that arrived while Node itself was starting has opened the debugger already.
+  const inspector: typeof import('node:inspector') = createRequire(import.meta.url)('node:inspector');
+  if (inspector.url() !== undefined) inspector.close();
 }
 
 /**

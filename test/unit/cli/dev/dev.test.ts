@@ -68,6 +68,8 @@ describe('seqsvr dev', function () {
 
     // As when the terminal is closed of whoever started it under nohup.
     first.process.kill('SIGHUP');
+    // A log rotation may signal every process.
+    for (const pid of [first.process.pid as number, ...first.pids.values()]) for (const signal of ['SIGUSR1', 'SIGUSR2']) process.kill(pid, signal);
     const twin = await run('dev', '--data', data);
     expect([twin.code, twin.talk]).to.deep.include(2);
     expect(twin.talk).to.include(`pid ${first.process.pid}`);
