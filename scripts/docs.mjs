@@ -79,7 +79,9 @@ ${Object.keys(COMMANDS)
 
 ## Shared flags
 
-Every command takes the general flags. The connection flags apply where a command refers to them.
+Every command accepts these flags, \`--output\` and \`--yes\`, so a script can pass the same ones to all.
+The connection flags apply where a command refers to them; any other command warns that it does not use them.
+\`--yes\` does not confirm \`snapshot restore\` or \`store recover\`, which need \`--confirm\`.
 
 \`\`\`text
 ${shared.join('\n\n')}

@@ -229,6 +229,9 @@ export const NOT_HERE: Readonly<Record<string, string>> = {
   'store quota': "the state has a fixed size; 'seqctl alarm list' reports nearly full disks, and 'seqctl doctor --config FILE' shows free space",
 };
 
+/** Commands that can repeat numbers. Only `--confirm CLUSTER_ID` confirms them, never a script's general --yes. */
+export const CONFIRMED_BY_ID: readonly string[] = ['snapshot restore', 'store recover'];
+
 /** A noun and its subcommand, such as `['member', 'add']`. Empty for the program itself. */
 type CommandPath = readonly string[];
 
@@ -246,7 +249,7 @@ export function pathOf(args: readonly string[]): CommandPath {
 
 /** Whether the next word may be this flag's value. Before the noun, only the global flags are known to be boolean. */
 function mayTakeValue(arg = ''): boolean {
-  return /^--?[a-z][^=]*$/i.test(arg) && !/^--(?:help|version|quiet|verbose|debug|no-.+)$/.test(arg);
+  return /^--?[a-z][^=]*$/i.test(arg) && !/^--(?:help|version|quiet|verbose|debug|yes|no-.+)$/.test(arg);
 }
 
 /** Whether the command supports `-o id`. */

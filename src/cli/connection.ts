@@ -27,6 +27,8 @@ export interface CallLog {
   readonly request: string;
   /** Logs each completed call. `undefined` without --verbose. */
   readonly log: ((line: string) => void) | undefined;
+  /** Called if no flag, variable or context names a cluster, so that the calls go to a dev cluster's address. */
+  readonly onDefaultEndpoints?: () => void;
 }
 
 /** The paths of a command's TLS credentials. */
@@ -109,7 +111,9 @@ export const REASON = { type: 'string', default: '', describe: "Reason to record
 /** Resolves the connection settings from flags, environment and context. Throws INVALID_ARGUMENT. */
 export function parseConnection(flags: ConnectionFlags, timeoutDefault: string = TIMEOUT_DEFAULT): ConnectionArgs {
   const settings = new Settings(flags.context);
-  const text = settings.valueOf('endpoints', flags.endpoints).value ?? CONNECTION_DEFAULTS.endpoints;
+  const named = settings.valueOf('endpoints', flags.endpoints).value;
+  if (named === undefined) flags.calls?.onDefaultEndpoints?.();
+  const text = named ?? CONNECTION_DEFAULTS.endpoints;
   const endpoints = text.split(',').map((endpoint) => endpoint.trim());
   if (endpoints.some((endpoint) => endpoint === '')) {
     throw new SeqError('INVALID_ARGUMENT', `--endpoints must be a comma-separated list of host:port, got '${text}'`);

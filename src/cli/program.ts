@@ -1,14 +1,14 @@
-import { basename } from 'node:path';
-import yargs, { type Argv } from 'yargs';
+import { existsSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import yargs, { type Argv, type Options } from 'yargs';
 import { unknownCommand, unknownFlag } from '../base/did-you-mean.js';
 import { messageOf, SeqError } from '../base/errors.js';
 import { systemRandom } from '../base/random.js';
 import { EXIT, exitCodeOf, explain } from '../daemon/exit.js';
-import { hasTerminal } from '../daemon/signals.js';
-import { programVersion } from '../daemon/version.js';
-import { COMMANDS, hasIds, NOT_HERE, type Noun, NOUNS, pathOf, seeAlso } from './command-tree.js';
+import { packageFolder, programVersion } from '../daemon/version.js';
+import { COMMANDS, CONFIRMED_BY_ID, hasIds, NOT_HERE, type Noun, NOUNS, pathOf, seeAlso } from './command-tree.js';
 import { type Choose, type Command, flagsIn, helpPage, LINE_WIDTH_MAX } from './command.js';
-import type { CallLog } from './connection.js';
+import { type CallLog, CONNECTION_OPTIONS } from './connection.js';
 import { FORMATS, type Output, processOutput } from './output.js';
 import { processTerminal, type Terminal, type Streams } from './terminal.js';
 
@@ -17,6 +17,8 @@ const REQUEST_DIGITS = 12;
 
 /** The hidden command that the completion scripts call. */
 const COMPLETE = '__complete';
+
+type Flags = Readonly<Record<string, Options>>;
 
 type ProgramStreams = Streams & { readonly calls?: CallLog };
 
@@ -49,9 +51,6 @@ export async function runAndExit(args: readonly string[]): Promise<void> {
   // An error on stderr cannot be reported anywhere.
   process.stderr.on('error', () => undefined);
 
-  // Without a handler, Node exits on SIGHUP even under nohup.
-  if (!hasTerminal()) process.on('SIGHUP', () => undefined);
-
   // Ctrl-C exits with 130, unless the command has installed its own handler to clean up.
   process.on('SIGINT', () => {
     if (process.listenerCount('SIGINT') === 1) process.exit(EXIT.interrupted);
@@ -69,7 +68,15 @@ export async function runAndExit(args: readonly string[]): Promise<void> {
 export async function runProgram(args: readonly string[], { name, output, terminal = processTerminal }: ProgramOptions): Promise<number> {
   if (args[0] === COMPLETE) return complete(args.slice(1), name, { output, terminal });
   const request = systemRandom.id128().slice(0, REQUEST_DIGITS);
-  const calls = { request, log: args.includes('--verbose') ? (line: string) => output.talk(line) : undefined };
+  let devCommand: string | undefined;
+  const calls: CallLog = {
+    request,
+    log: args.includes('--verbose') ? (line) => output.talk(line) : undefined,
+    onDefaultEndpoints: () => {
+      // Only a checkout has the script of `npm start`.
+      devCommand = existsSync(join(packageFolder(), 'scripts', 'boot.mjs')) ? 'npm start' : 'seqsvr dev';
+    },
+  };
   const commandOutput = args.includes('--quiet') ? { ...output, talk: () => undefined } : output;
   let chosen: (() => number | Promise<number>) | undefined;
   try {
@@ -87,7 +94,7 @@ export async function runProgram(args: readonly string[], { name, output, termin
   try {
     return await chosen();
   } catch (error) {
-    output.talk(explain(error, { debug: args.includes('--debug'), changes: unknownOutcomeAdvice(args), request }));
+    output.talk(explain(error, { debug: args.includes('--debug'), changes: unknownOutcomeAdvice(args), request, devCommand }));
     return exitCodeOf(error);
   }
 }
@@ -117,7 +124,7 @@ export async function chooseCommand(
   const path = pathOf(args);
   const related = seeAlso(path).map((command) => `${name} ${command}`);
   try {
-    const { chosen, shown, format } = await parse(withoutDashes(args), name, streams);
+    const { chosen, shown, format } = await parseWithCommonFlags(withoutDashes(args), name, streams);
     if (chosen !== undefined && format === 'id' && !hasIds(path))
       throw new SeqError('INVALID_ARGUMENT', `${path.join(' ')} does not support -o id; use one of ${FORMATS.join(', ')}`);
     if (shown !== '') streams.output.out(args.includes('--version') ? `${shown}\n` : helpPage(shown, related));
@@ -131,14 +138,37 @@ export async function chooseCommand(
   }
 }
 
+/**
+ * Every command accepts --yes and the connection flags, so that a script can pass the same flags to all. A command that
+ * does not use a connection flag warns of it, because the user may believe that it takes effect.
+ */
+async function parseWithCommonFlags(args: readonly string[], name: string, streams: ProgramStreams): ReturnType<typeof parse> {
+  // The help lists only the flags that its command uses.
+  const hasYes = !args.includes('--help') && args.some((arg) => /^--(?:no-)?yes(?:=|$)/.test(arg));
+  const yes: Flags = hasYes ? { yes: { type: 'boolean' } } : {};
+  let unused: Flags = {};
+  const parsed = await parse(args, name, streams, yes).catch((error: unknown) => {
+    const unknown = /^Unknown arguments?: (.+)/.exec(messageOf(error))?.[1]?.split(', ') ?? [];
+    const common = Object.entries<Options>(CONNECTION_OPTIONS).filter(([flag, { alias }]) => unknown.some((each) => each === flag || each === alias));
+    if (common.length === 0) throw error;
+    unused = Object.fromEntries(common);
+    return parse(args, name, streams, { ...yes, ...unused });
+  });
+  const command = pathOf(args).join(' ');
+  const ignored = Object.keys(unused).map((flag) => `--${flag}`);
+  if (ignored.length > 0) streams.output.talk(`warning: '${command}' does not use ${ignored.join(', ')}`);
+  if (hasYes && CONFIRMED_BY_ID.includes(command)) streams.output.talk(`warning: --yes does not confirm '${command}'; only --confirm does`);
+  return parsed;
+}
+
 /** `shown` is the help or version text from yargs. It is empty if a command was chosen. */
-async function parse(args: readonly string[], name: string, streams: ProgramStreams) {
+async function parse(args: readonly string[], name: string, streams: ProgramStreams, moreFlags: Flags = {}) {
   let chosen: (() => number | Promise<number>) | undefined;
   let shown = '';
   const program = buildProgram(args, name, streams, (run) => {
     chosen = run;
   });
-  const { output: format } = await program.parseAsync([...args], {}, (_error, _parsed, text) => {
+  const { output: format } = await program.options(moreFlags).parseAsync([...args], {}, (_error, _parsed, text) => {
     shown = text;
   });
   return { chosen, shown, format };

@@ -38,7 +38,7 @@ const EXIT_OF: Readonly<Record<ErrorCode, number>> = {
 
 /** The suggested next step for each error code. */
 const ADVICE: Readonly<Partial<Record<ErrorCode, string>>> = {
-  UNAVAILABLE: "is the cluster running? 'npm start' starts one here; --endpoints names another; 'seqctl cluster status' shows its health",
+  UNAVAILABLE: "is the cluster running? 'seqctl cluster status' shows its health",
   TIMEOUT: "try a longer --timeout; 'seqctl cluster status' shows the cluster's health",
   RESOURCE_EXHAUSTED: 'try again in a moment',
   WOULD_LOSE_QUORUM: "bring other stores up first; 'seqctl member list' shows them, and when they are lost for good: 'seqsvr store recover --help'",
@@ -71,16 +71,19 @@ export function exitCodeOf(error: unknown): number {
  * - `debug` adds stack traces.
  * - `changes` describes what a command that takes no numbers may have changed, and how to check.
  * - `request` is the request's id in the audit trail.
+ * - `devCommand` starts a dev cluster. Pass it only if the user has named no cluster.
  */
 export function explain(
   error: unknown,
-  options: { readonly debug: boolean; readonly changes?: string | undefined; readonly request?: string | undefined },
+  options: { readonly debug: boolean } & { readonly [Key in 'changes' | 'request' | 'devCommand']?: string | undefined },
 ): string {
   const lines = [headline(error)];
   const endpoint = endpointOf(error);
   if (endpoint !== undefined) lines.push(`asked ${endpoint}${options.request === undefined ? '' : `, request ${options.request}`}`);
   const advice = adviceOn(error);
-  if (advice !== undefined) lines.push(advice);
+  if (options.devCommand !== undefined && error instanceof SeqError && advice === ADVICE.UNAVAILABLE && isConnectionRefused(error))
+    lines.push(`is the cluster running? --endpoints or a context names yours; '${options.devCommand}' starts one for development here`);
+  else if (advice !== undefined) lines.push(advice);
   if (error instanceof SeqError && error.maybeAllocated)
     lines.push(options.changes ?? 'a number may have been handed out and lost: a gap, never a repeat');
   if (options.debug && error instanceof Error) lines.push(withCauses(error));
@@ -152,7 +155,7 @@ function isConnectionRefused(error: SeqError): boolean {
   const chain = chainOf(error);
   if (chain.some((cause) => hasCode(cause, 'ECONNREFUSED'))) return true;
   // grpc-js discards the socket's error and keeps only its text.
-  return chain.some((cause) => SeqError.is(cause, 'UNAVAILABLE') && cause.message.includes('ECONNREFUSED'));
+  return chain.some((cause) => SeqError.is(cause, 'UNAVAILABLE') && /ECONNREFUSED|connection refused/.test(cause.message));
 }
 
 function withCauses(error: Error): string {

@@ -17,6 +17,7 @@ export function versionCommand({ output }: Streams, choose: Choose): Command {
     (args) =>
       choose(async () => {
         if (args.server) return (await import('./cluster.js')).clusterVersion(parseConnection(args), output);
+        if (args.endpoints !== undefined) output.talk('warning: this is the version of this program; --server shows those of the cluster');
         const version = programVersion();
         print(output, parseFormat(args.output), {
           kind: 'Version',

@@ -274,6 +274,7 @@ describe('program', function () {
       const startMs = systemClock.nowMs();
       const { code, talk } = await run(...command, '--endpoints', '127.0.0.1:1,127.0.0.1:2');
       expect(talk).to.include('error UNAVAILABLE: nobody listens at 127.0.0.1:1, 127.0.0.1:2').and.to.include('is the cluster running?');
+      expect(talk).not.to.match(/npm start|seqsvr dev/);
       expect([code, systemClock.nowMs() - startMs < 3_000]).to.deep.equal([3, true]);
     }
   });

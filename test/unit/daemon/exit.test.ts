@@ -23,8 +23,15 @@ describe('exit', () => {
   it('says what, why and what to do', () => {
     expect(explain(new SeqError('UNAVAILABLE', 'nobody at 127.0.0.1:7070', { definite: true }), { debug: false }).split('\n')).to.deep.equal([
       'error UNAVAILABLE: nobody at 127.0.0.1:7070',
-      "is the cluster running? 'npm start' starts one here; --endpoints names another; 'seqctl cluster status' shows its health",
+      "is the cluster running? 'seqctl cluster status' shows its health",
     ]);
+  });
+
+  it('suggests a dev cluster only if no cluster was named and nothing listens', () => {
+    const adviceOn = (message: string, devCommand?: string): string => explain(new SeqError('UNAVAILABLE', message), { debug: false, devCommand });
+    expect(adviceOn('nobody listens at h:1 (connection refused)', 'npm start')).to.include("'npm start' starts one");
+    expect(adviceOn('nobody listens at h:1 (connection refused)')).not.to.include('npm start');
+    expect(adviceOn('no lease', 'npm start')).not.to.include('npm start');
   });
 
   it('asks whether the cluster runs when the time ended because nobody listens, however deep that is', () => {
