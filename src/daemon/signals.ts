@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import type * as Inspector from 'node:inspector';
 import { createRequire } from 'node:module';
 import { isatty } from 'node:tty';
 import { type Clock, every } from '../base/clock.js';
@@ -86,7 +87,7 @@ export function ignoreRotationSignals(): void {
   for (const signal of ['SIGUSR1', 'SIGUSR2', ...(hasTerminal() ? [] : ['SIGHUP'])]) process.on(signal, () => undefined);
   if (!process.features.inspector || DEBUGGER_FLAGS.test([...process.execArgv, process.env['NODE_OPTIONS']].join(' '))) return;
   // A SIGUSR1 that arrived while Node itself was starting has opened the debugger already.
-  const inspector: typeof import('node:inspector') = createRequire(import.meta.url)('node:inspector');
+  const inspector: typeof Inspector = createRequire(import.meta.url)('node:inspector');
   if (inspector.url() !== undefined) inspector.close();
 }
 

@@ -29,7 +29,7 @@ describe('the signals of a log rotation', function () {
       'process.exit = () => undefined;',
       'setInterval(() => undefined, 1000);',
       first,
-      `await import('${pathToFileURL(join(projectRoot, program))}');`,
+      `await import('${pathToFileURL(join(projectRoot, program)).href}');`,
       last,
       "process.stdout.write('open: ' + (inspector.url() !== undefined), () => exit(0));",
     ];
