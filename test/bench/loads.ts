@@ -56,6 +56,7 @@ export async function measureLoads(stage: Stage, rows: readonly Row[]): Promise<
     const server = await row.server();
     started.push({ cell: row.cell, server, generator: await row.generator(server) });
   }
+  console.log(`warming up ${started.length} loads`);
   await warmUp(started);
   for (let round = 0; round < rounds; round += 1) {
     for (const { cell, server, generator } of round % 2 === 0 ? started : started.toReversed())

@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { messageOf } from '../../src/base/errors.js';
 import { quietGrpc } from '../../src/rpc/transport.js';
+import { measureTurns } from '../scale/turns.js';
 import { measureGrowth } from './growth.js';
 import { measureLoads, plainLoads, tlsLoads } from './loads.js';
 import { measureCounters, measureIdleConnections } from './memory.js';
@@ -14,12 +15,15 @@ import { measureWire } from './wire/latency.js';
 
 const EXIT_USAGE = 2;
 const EXIT_INTERRUPTED = 130;
+/** The turns are watched at rest for this many times the length of a round. */
+const TURNS_LENGTH_FACTOR = 5;
 
 /** Each step has servers of its own, and runs if one of its parts is selected. */
 const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void>])[] = [
   [['1x1', '50x1', '50x8', '1x256', 'write', 'redis', 'http'], (stage) => measureLoads(stage, plainLoads(stage))],
   [['tls'], (stage) => measureLoads(stage, tlsLoads(stage))],
   [['wire'], measureWire],
+  [['turns'], recordTurns],
   [['connections'], measureIdleConnections],
   [['memory'], measureCounters],
   [['growth'], measureGrowth],
@@ -74,4 +78,9 @@ async function runSteps(stage: Stage, interrupt: AbortSignal): Promise<number> {
     console.log(`${name}: ${Math.round((performance.now() - startMs) / 1_000)} s`);
   }
   return code;
+}
+
+async function recordTurns(stage: Stage): Promise<void> {
+  const { restMs, moveMs, drainMs } = await measureTurns({ seconds: stage.options.seconds * TURNS_LENGTH_FACTOR });
+  for (const [during, longestMs] of Object.entries({ rest: restMs, move: moveMs, drain: drainMs })) stage.record(['turn', during], { longestMs });
 }

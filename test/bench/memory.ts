@@ -11,7 +11,8 @@ const UID_COUNT = 10_000_000;
 const KEY_COUNT = 1_000_000;
 export const BATCH_SIZE = 250;
 const BATCHES_IN_FLIGHT = 16;
-const WARM_UP_BATCHES = 1_000;
+/** More calls than the AllocSvr's log of recent plain numbers holds. That log has a fixed limit, and is no cost of a counter. */
+const WARM_UP_BATCHES = 5_000;
 const IDLE_CONNECTIONS = 10_000;
 const CONNECT_BATCH = 200;
 /** Idle connections come from several loopback addresses, because a port limits those of one address. */
@@ -73,7 +74,7 @@ export async function usedBytesOf(cluster: TestCluster): Promise<number> {
   return usages.reduce((sum, { usedBytes }) => sum + usedBytes, 0);
 }
 
-/** Gets the AllocSvr's code compiled, with few counters. */
+/** Gets the AllocSvr's code compiled and its bounded logs filled, with few counters. */
 export function warmUp(client: SeqClient): Promise<void> {
   return takeBatches(WARM_UP_BATCHES * BATCH_SIZE, (indexes) => client.nextMany(indexes.map((index) => index % 1_000)));
 }

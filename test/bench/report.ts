@@ -27,8 +27,8 @@ export function report(results: Results): string {
     ['Longest turns', turnTable(results)],
     ['Memory', memoryTable(results)],
     ['Growth', growthTable(results)],
-    ['Goals', goalTable(goalsOf(results))],
-    ['Guards', goalTable(guardsOf(results))],
+    ['Goals', goalTable('goal', goalsOf(results))],
+    ['Guards', goalTable('guard', guardsOf(results))],
   ];
   return tables
     .flatMap(([title, { columns, labelCount, rows }]) => {
@@ -162,10 +162,10 @@ function growthTable(results: Results): Table {
   };
 }
 
-function goalTable(goals: readonly Goal[]): Table {
+function goalTable(kind: string, goals: readonly Goal[]): Table {
   const measured = goals.filter(({ result }) => !Number.isNaN(result));
   return {
-    columns: ['measure', 'goal', 'result', 'met'],
+    columns: [kind, 'bound', 'result', 'met'],
     labelCount: 2,
     rows: measured.map((goal) => [goal.measure, `${goal.relation} ${showRounded(goal.bound)}`, showRounded(goal.result), isMet(goal) ? 'yes' : 'no']),
   };

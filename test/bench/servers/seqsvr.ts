@@ -22,10 +22,12 @@ export type OurProtocol = keyof typeof PORTS;
 /** Starts a cluster with its data on disk, which the stage stops. */
 export async function startCluster(
   stage: Stage,
-  options: ClusterOptions,
+  options: ClusterOptions & { readonly allocs: number },
   prepare = (all: ClusterOptions) => TestCluster.prepare(all),
 ): Promise<TestCluster> {
-  const cluster = await prepare({ parentFolder: stage.folder, extraPorts: ['adminListen', 'redisListen', 'httpListen'], ...options });
+  // The arbiter waits for all AllocSvrs, so that its first assignment is even.
+  const storeConfig = { awaitAllocs: options.allocs, ...options.storeConfig };
+  const cluster = await prepare({ parentFolder: stage.folder, extraPorts: ['adminListen', 'redisListen', 'httpListen'], ...options, storeConfig });
   await stage.keep({ stop: () => cluster.dispose() });
   await cluster.startAll();
   return cluster;
