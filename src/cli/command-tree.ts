@@ -44,9 +44,9 @@ export const NOUNS: Readonly<Record<string, Noun>> = {
     seeAlso: ['route show', 'bench'],
   },
   cluster: {
-    summary: 'Show cluster status and manage the cluster level',
+    summary: 'Show cluster status, check whether a node may stop, and manage the cluster level',
     load: async () => (await import('./commands/cluster.js')).clusterCommand,
-    subcommands: ['status', 'info', 'version', 'level'],
+    subcommands: ['status', 'can-stop', 'info', 'version', 'level'],
     withIds: ['status', 'version'],
     seeAlso: ['endpoint status', 'member list', 'alloc list', 'arbiter status'],
   },

@@ -53,6 +53,8 @@ export interface NodeView {
    * - Any node: 'unreachable'.
    */
   readonly state: string;
+  /** Why an AllocSvr accepts no sections. An 'absent' one has stopped and is expected back. */
+  readonly condition?: 'absent' | 'draining' | 'drained' | 'removed' | undefined;
   readonly term?: bigint | undefined;
   readonly commitIndex?: bigint | undefined;
   readonly appliedIndex?: bigint | undefined;
@@ -72,6 +74,10 @@ export interface ClusterView {
   readonly health: ClusterHealth;
   /** One sentence per problem. */
   readonly problems: readonly string[];
+  /** One sentence per AllocSvr that is out of service, and per kind of lost redundancy. They do not affect `health`. */
+  readonly warnings: readonly string[];
+  /** How many more stores, and how many more AllocSvrs, may fail without an outage. `undefined` if no store leads. */
+  readonly redundancy: { readonly stores: number; readonly allocs: number } | undefined;
   /** Of the alarms, only DELETED makes a cluster unhealthy. */
   readonly alarmCount: number;
   readonly routingVersion: Version;
@@ -91,6 +97,9 @@ interface NextStep {
   readonly command: string;
   readonly why: string;
 }
+
+/** A store that lags by at most this many entries has caught up. The next appends carry the rest. */
+const CAUGHT_UP_LAG_MAX = 100n;
 
 /** Asks the nodes concurrently. A node that fails has its error in its answer. */
 export function fetchStatuses(addresses: readonly string[], options: QueryOptions): Promise<NodeAnswer[]> {
@@ -113,8 +122,7 @@ export function fetchStatuses(addresses: readonly string[], options: QueryOption
 export function viewOf({ table, answers }: Inspection): ClusterView {
   const byAddress = new Map(answers.map((answer) => [answer.address, answer]));
   const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
-  // Two stores may briefly both claim leadership. The higher term wins.
-  const leader = stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term))[0];
+  const leader = leaderAmong(answers);
   // A quarantined or joining store has no cluster state.
   const informed = stores.filter(({ quarantine, standing }) => quarantine === undefined && standing !== 'joining');
   const known = leader ?? informed.sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
@@ -126,6 +134,7 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
   const allocRows = allocs.map((member) => allocRow(member, byAddress.get(member.address)));
   const shared = sharedAddressProblems(allocs.filter(({ state }) => state === 'joined'));
   const nodes = [...storeRows, ...allocRows];
+  const redundancy = leader && redundancyOf(leader, nodes);
   const pause = known?.pause && {
     reason: known.pause.reason,
     since: known.pause.sinceUnixMs === 0n ? undefined : isoTime(Number(known.pause.sinceUnixMs)),
@@ -146,6 +155,8 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
     clusterId: answers.map(({ status }) => status?.clusterId ?? '').find((id) => id !== '') ?? '',
     health: healthOf({ isServed: allocRows.some(({ state }) => state === 'serving'), isStoreKnown: known !== undefined, problems }),
     problems,
+    warnings: [...allocRows.flatMap(warningOf), ...redundancyWarnings(redundancy, nodes)],
+    redundancy,
     alarmCount,
     routingVersion: versionToWire(table.version),
     nodes,
@@ -158,6 +169,43 @@ export function viewOf({ table, answers }: Inspection): ClusterView {
       stepToRepair(leader, nodes) ??
       (alarmCount > 0 ? { command: 'seqctl alarm list', why: 'to see the alarms' } : undefined),
   };
+}
+
+/** Returns the status of the store that claims to lead. If two do for a moment, the higher term wins. */
+export function leaderAmong(answers: readonly NodeAnswer[]): StoreStatus | undefined {
+  const stores = answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
+  return stores.filter(({ raftRole }) => raftRole === 'leader').sort((one, other) => Number(other.term - one.term))[0];
+}
+
+/** Whether a store has the log, according to the leader's `member`, and has applied it, according to its own status. */
+export function isCaughtUp({ lag }: StoreMember, { commitIndex, appliedIndex }: StoreStatus): boolean {
+  return lag >= 0n && lag <= CAUGHT_UP_LAG_MAX && commitIndex - appliedIndex <= CAUGHT_UP_LAG_MAX;
+}
+
+function redundancyOf({ members }: StoreStatus, nodes: readonly NodeView[]): ClusterView['redundancy'] {
+  const voters = members.filter(({ role }) => role === 'voter');
+  const voting = voters.filter(
+    ({ address, isActive }) => isActive && nodes.some((node) => node.address === address && ['leader', 'follower'].includes(node.state)),
+  );
+  const serving = nodes.filter(({ state, condition }) => state === 'serving' && condition === undefined);
+  return { stores: Math.max(0, voting.length - Math.floor(voters.length / 2) - 1), allocs: Math.max(0, serving.length - 1) };
+}
+
+/** A cluster that has only one node of a role never had redundancy, and gets no warning. */
+function redundancyWarnings(redundancy: ClusterView['redundancy'], nodes: readonly NodeView[]): string[] {
+  const stores = nodes.filter(({ role, state }) => role === 'store' && !['learner', 'joining', 'removed'].includes(state));
+  const allocs = nodes.filter(({ role, condition }) => role === 'alloc' && condition !== 'removed');
+  const isServed = allocs.some(({ state }) => state === 'serving');
+  return [
+    ...(redundancy?.stores === 0 && stores.length > 1 ? ['no redundancy: if one more store fails, the quorum is lost'] : []),
+    ...(redundancy?.allocs === 0 && allocs.length > 1 && isServed ? ['no redundancy: if one more AllocSvr fails, no other can take over'] : []),
+  ];
+}
+
+function warningOf({ name, condition }: NodeView): string[] {
+  if (condition === 'absent') return [`${name} is absent: start it, or run 'seqctl alloc remove ${name}' if it is gone for good`];
+  if (condition === 'drained' || condition === 'draining') return [`${name} is ${condition}: a restart or 'seqctl alloc resume ${name}' ends that`];
+  return [];
 }
 
 /** Describes each address that several AllocSvrs advertise. It leads to only one of them, which rejects the others' calls. */
@@ -235,7 +283,7 @@ function problemOf(node: NodeView): string[] {
 }
 
 type StoreName = Pick<StoreMember, 'id' | 'name' | 'address'> & { readonly role?: string; readonly nodeUuid?: string };
-type AllocName = Pick<AllocMember, 'id' | 'address' | 'state'>;
+type AllocName = Pick<AllocMember, 'id' | 'address' | 'state' | 'isRemoved'>;
 
 /** Returns the members that the stores report, or those of the routing table if no store responded. */
 function storesOf(known: StoreStatus | undefined, listed: readonly StoreName[]): StoreName[] {
@@ -285,8 +333,16 @@ function allocRow(member: AllocName, answer: NodeAnswer | undefined): NodeView {
   return {
     ...baseRow({ name: member.id, role: 'alloc', address: member.address }, status, answer),
     state: alloc === undefined ? absent : alloc.isServing ? 'serving' : 'noLease',
+    condition: conditionOf(member, alloc?.allocId === member.id && alloc.isServing),
     sections: alloc?.sectionCount,
   };
+}
+
+/** The stores report an AllocSvr as gone once it has handed off its sections, whether or not it still runs. */
+function conditionOf({ state, isRemoved }: AllocName, isServing: boolean): NodeView['condition'] {
+  if (isRemoved) return 'removed';
+  if (state === 'gone') return isServing ? 'drained' : 'absent';
+  return state === 'draining' ? 'draining' : undefined;
 }
 
 function baseRow(node: Pick<NodeView, 'name' | 'role' | 'address'>, status: GetStatusResponse | undefined, answer: NodeAnswer | undefined) {

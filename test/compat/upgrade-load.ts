@@ -54,15 +54,16 @@ export class UpgradeLoad {
   }
 
   /** `modules`: the client of each version, by its name in the history. */
-  static async start(options: {
-    readonly modules: Readonly<Record<string, ClientModule>>;
-    readonly endpoints: readonly string[];
-    readonly uids: readonly bigint[];
-    readonly history: History;
-  }): Promise<UpgradeLoad> {
-    const { modules, endpoints, uids, history } = options;
+  static async start(
+    options: Parameters<typeof SeqClient.connect>[0] & {
+      readonly modules: Readonly<Record<string, ClientModule>>;
+      readonly uids: readonly bigint[];
+      readonly history: History;
+    },
+  ): Promise<UpgradeLoad> {
+    const { modules, uids, history, ...clientOptions } = options;
     const callers = new Map<string, SeqClient>();
-    for (const [name, module] of Object.entries(modules)) callers.set(name, await module.SeqClient.connect({ endpoints }));
+    for (const [name, module] of Object.entries(modules)) callers.set(name, await module.SeqClient.connect(clientOptions));
     return new UpgradeLoad(callers, uids, history);
   }
 

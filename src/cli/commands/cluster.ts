@@ -12,8 +12,8 @@ import { AdminServiceService as Admin, type GetStatusResponse } from '../../rpc/
 import type { Version } from '../../rpc/gen/seqsvr/v1/common.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
 import { type ClusterView, type Inspection, type NodeView, viewOf } from '../../telemetry/cluster-health.js';
-import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
-import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, YES } from '../connection.js';
+import { asLeaf, type Choose, type Command, defineCommand, keepLastValues } from '../command.js';
+import { budgetOf, CONNECTION_OPTIONS, type ConnectionArgs, DRY_RUN, parseConnection, REASON, WAIT_DEFAULT, YES } from '../connection.js';
 import { exitOfHealth, inspectCluster, requireAccess, withPool } from '../inspect.js';
 import { type Column, type Format, numberText, type Output, print, renderTable } from '../output.js';
 import { reasonFor, withSession } from '../session.js';
@@ -22,6 +22,7 @@ import { fetchSetReport, SET_LIMIT_MS, surveySets } from '../sets/survey.js';
 import { StoreFinder } from '../store-finder.js';
 import { confirm, printDryRun, type Streams } from '../terminal.js';
 import { WATCH_OPTIONS, watching } from '../watch.js';
+import { clusterCanStop } from './cluster-can-stop.js';
 
 const LEVEL_ACTIONS = ['raise', 'hold', 'release'] as const;
 type LevelAction = (typeof LEVEL_ACTIONS)[number];
@@ -39,6 +40,23 @@ export function clusterCommand(streams: Streams, choose: Choose): Command {
             .options(WATCH_OPTIONS)
             .example('$0 cluster status', 'Check health (exit code 0 healthy, 4 degraded, 3 unavailable or unknown)'),
         (args) => choose(watching(args, streams, async (connection, buffered) => clusterStatus(connection, buffered.output))),
+      )
+      .command(
+        'can-stop <names..>',
+        'Check whether a node may stop now without harm, and show why not',
+        (leaf) =>
+          asLeaf(leaf)
+            .parserConfiguration({ 'duplicate-arguments-array': true })
+            .middleware((args) => keepLastValues(args, new Set(['names'])))
+            .positional('names', { type: 'string', array: true, demandOption: true, describe: 'Stores or AllocSvrs that would stop together' })
+            .option('wait', { type: 'boolean', default: false, describe: `Wait until they may stop (default --timeout ${WAIT_DEFAULT})` })
+            .example('$0 cluster can-stop store-2', 'Check now (exit code 0 yes, 5 no, 3 if no node answers)')
+            .example('$0 cluster can-stop alloc-2 --wait', 'Wait until the node restarted before it is back'),
+        (args) =>
+          choose(async () => {
+            const connection = parseConnection(args, args.wait ? WAIT_DEFAULT : undefined);
+            return clusterCanStop({ ...connection, names: args.names, waits: args.wait }, streams);
+          }),
       )
       .command(
         'info',
@@ -161,7 +179,9 @@ function tableOf(view: StatusView, format: Format): string {
   const head = `cluster ${view.clusterId} is ${view.health}, routing version ${showVersion(view.routingVersion)}\n`;
   const alarms = view.alarmCount === 0 ? [] : [`alarms: ${view.alarmCount}; 'seqctl alarm list' shows them`];
   const notices = view.setProblems.filter(({ isUnsafe }) => !isUnsafe).map(({ problem }) => problem);
-  const problems = [...view.problems, ...notices, ...alarms].map((problem) => `  ${problem}\n`).join('');
+  const problems = [...view.problems, ...view.warnings.map((warning) => `warning: ${warning}`), ...notices, ...alarms]
+    .map((problem) => `  ${problem}\n`)
+    .join('');
   const next = view.next === undefined ? '' : `\nnext, ${view.next.why}:\n  ${view.next.command}\n`;
   return `${head}${problems}\n${renderTable(COLUMNS, view.nodes, format)}${next}`;
 }

@@ -18,7 +18,7 @@ const RECOVERY_RAISES = 100n;
 const SAFETY_FACTOR = 10;
 
 /** A placeholder for the incarnation of a retired AllocSvr. */
-const NO_INCARNATION = '0'.repeat(32) as Incarnation;
+export const NO_INCARNATION = '0'.repeat(32) as Incarnation;
 
 /** The parameters that a forced recovery and a restore share. */
 interface RestartOptions {

@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { DEFAULT_GEOMETRY } from '../../../../src/model/geometry.js';
 import { parseAllocId, toEpoch } from '../../../../src/model/ids.js';
 import type { RoutingTable } from '../../../../src/model/routing.js';
-import type { StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
+import type { AllocMember, StoreMember, StoreStatus } from '../../../../src/rpc/gen/seqsvr/v1/admin.js';
 import { type ClusterView, viewOf, type NodeAnswer } from '../../../../src/telemetry/cluster-health.js';
 
 const STORES = [1, 2, 3].map((id) => ({ id, name: `store-${id}`, address: `s:${id}` }));
@@ -76,6 +76,28 @@ describe('cluster view', () => {
 
   it('is healthy when everything answers, somebody leads and every section has an owner', () => {
     expect(view(...all)).to.deep.include({ health: 'healthy', problems: [], clusterId: 'c', routingVersion: { generation: 7n, value: 3n } });
+  });
+
+  it('stays healthy but warns about an AllocSvr that is absent, draining or drained, and not about a removed one', () => {
+    const seen = (change: Partial<AllocMember>, own: NodeAnswer) => {
+      const allocs = ALLOCS.map((one, at) => ({ ...one, state: 'joined', sectionCount: 0, heardMsAgo: 5n, ...(at === 1 && change) }));
+      const { health, nodes, warnings } = view(store(1, { allocs }), store(2), store(3), alloc(1), own);
+      return [health, nodes.at(-1)?.condition, ...warnings.map((warning) => warning.split(':')[0])];
+    };
+    expect(seen({}, alloc(2))).to.deep.equal(['healthy', undefined]);
+    expect(seen({ state: 'gone' }, silent('a:2'))).to.deep.equal(['healthy', 'absent', 'alloc-2 is absent', 'no redundancy']);
+    expect(seen({ state: 'gone' }, alloc(2))).to.deep.equal(['healthy', 'drained', 'alloc-2 is drained', 'no redundancy']);
+    expect(seen({ state: 'draining' }, alloc(2))).to.deep.equal(['healthy', 'draining', 'alloc-2 is draining', 'no redundancy']);
+    expect(seen({ state: 'gone', isRemoved: true }, silent('a:2'))).to.deep.equal(['healthy', 'removed']);
+  });
+
+  it('counts how many more nodes may fail, which is unknown without a leader', () => {
+    expect(view(...all).redundancy).to.deep.equal({ stores: 1, allocs: 1 });
+    expect(view(...without('s:3'))).to.deep.include({
+      redundancy: { stores: 0, allocs: 1 },
+      warnings: ['no redundancy: if one more store fails, the quorum is lost'],
+    });
+    expect(view(...without('s:1')).redundancy).to.equal(undefined);
   });
 
   it('has a line for each store, then each AllocSvr', () => {

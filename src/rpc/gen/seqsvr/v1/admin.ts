@@ -276,6 +276,8 @@ export interface AllocMember {
   sectionCount: number;
   /** Leader only: the time since the leader last granted a renewal to this AllocSvr. -1: unknown. */
   heardMsAgo: bigint;
+  /** Whether an operator has removed the AllocSvr. Any other that is gone is expected back. Absent before release 0.3.0. */
+  isRemoved?: boolean | undefined;
 }
 
 export interface StoreMember {
@@ -1919,7 +1921,7 @@ export const Quarantine: MessageFns<Quarantine> = {
 };
 
 function createBaseAllocMember(): AllocMember {
-  return { id: "", address: "", zone: "", state: "", sectionCount: 0, heardMsAgo: 0n };
+  return { id: "", address: "", zone: "", state: "", sectionCount: 0, heardMsAgo: 0n, isRemoved: undefined };
 }
 
 export const AllocMember: MessageFns<AllocMember> = {
@@ -1944,6 +1946,9 @@ export const AllocMember: MessageFns<AllocMember> = {
         throw new globalThis.Error("value provided for field message.heardMsAgo of type int64 too large");
       }
       writer.uint32(48).int64(message.heardMsAgo);
+    }
+    if (message.isRemoved !== undefined) {
+      writer.uint32(56).bool(message.isRemoved);
     }
     return writer;
   },
@@ -2007,6 +2012,14 @@ export const AllocMember: MessageFns<AllocMember> = {
             }
 
             message.heardMsAgo = reader.int64() as bigint;
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.isRemoved = reader.bool();
             continue;
           }
         }

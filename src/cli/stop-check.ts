@@ -1,0 +1,164 @@
+import { SeqError, show } from '../base/errors.js';
+import type { StoreMember, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { AllocView, GetArbiterResponse } from '../rpc/gen/seqsvr/v1/placement.js';
+import { type Inspection, isCaughtUp, leaderAmong, type NodeAnswer, viewOf } from '../telemetry/cluster-health.js';
+
+/** What is known about a cluster. Every release reports all of it. */
+export interface StopFacts extends Inspection {
+  /** The leader's view, confirmed by a quorum AFTER the answers were collected. `undefined` if there is none. */
+  readonly arbiter: GetArbiterResponse | undefined;
+  /** The AllocSvrs that an operator has removed. Nobody waits for them. */
+  readonly removed: ReadonlySet<string>;
+}
+
+export interface StopVerdict {
+  /** The nodes that would stop, with workers listed one by one. */
+  readonly names: readonly string[];
+  readonly canStop: boolean;
+  /** One of them leads, so a transfer would save an election. */
+  readonly isLeader: boolean;
+  /** Empty if they can stop. */
+  readonly obstacles: readonly Obstacle[];
+}
+
+export interface Obstacle {
+  readonly kind: 'noLeader' | 'quorum' | 'catchUp' | 'absent' | 'lastAlloc' | 'moving' | 'paused' | 'dataDeleted';
+  /** The node that needs attention, if it is a single one. */
+  readonly node?: string;
+  readonly message: string;
+}
+
+/** A store or an AllocSvr, as far as a stop depends on it. */
+interface Node {
+  readonly name: string;
+  /** The cluster already works without it, so stopping it changes nothing. */
+  readonly isOut: boolean;
+  /** It could do the work of a node that stops: it votes, or it accepts sections. */
+  readonly isAvailable: boolean;
+  /** Why no other node should stop yet. */
+  readonly obstacle: Obstacle | undefined;
+}
+
+/**
+ * Decides whether the named nodes may stop together now. What is unknown counts against a stop. Any node that has not
+ * come back is an obstacle even if enough others remain, so that a bad config ends a rollout at its first node.
+ * Throws INVALID_ARGUMENT for a name that the leader does not know.
+ */
+export function checkStop(asked: readonly string[], facts: StopFacts): StopVerdict {
+  const { answers, arbiter, removed } = facts;
+  const leader = leaderAmong(answers);
+  if (leader === undefined || arbiter?.term !== leader.term) return checkWithoutLeader(asked, facts);
+  const answerAt = (address: string): NodeAnswer | undefined => answers.find((answer) => answer.address === address);
+  const stores = leader.members.map((member) => ({ ...storeNode(member, answerAt(member.address), leader), role: member.role }));
+  const allocs = arbiter.allocs.map((alloc) => ({
+    ...allocNode(alloc, answerAt(alloc.address), { leaseMs: arbiter.lease?.leaseMs ?? 0, isRemoved: removed.has(alloc.id) }),
+    sectionCount: alloc.sectionCount,
+  }));
+  const names = resolveNames(asked, { stores, allocs });
+  const stays = ({ name }: Node): boolean => !names.includes(name);
+  const leaves = (node: Node): boolean => !stays(node) && !node.isOut;
+
+  const obstacles = deletedData(names, answers);
+  if (stores.some((store) => leaves(store) && store.role !== 'learner')) {
+    const voters = stores.filter(({ role }) => role === 'voter');
+    const leftCount = voters.filter((voter) => stays(voter) && voter.isAvailable).length;
+    const majority = Math.floor(voters.length / 2) + 1;
+    if (leftCount < majority)
+      obstacles.push({ kind: 'quorum', message: `${leftCount} of ${voters.length} voters would be left, and a quorum needs ${majority}` });
+  }
+  if (allocs.some(leaves) && !allocs.some((alloc) => stays(alloc) && alloc.isAvailable))
+    obstacles.push({ kind: 'lastAlloc', message: 'no other AllocSvr could take over, so nothing would be served' });
+  if (allocs.some((alloc) => leaves(alloc) && alloc.sectionCount > 0) && (arbiter.policy?.isPaused || arbiter.heldBackBy !== ''))
+    obstacles.push({ kind: 'paused', message: "the arbiter is paused or held back, so no sections would move: see 'seqctl arbiter status'" });
+  const nodes = [...stores, ...allocs];
+  if (nodes.some(leaves)) obstacles.push(...nodes.filter(stays).flatMap(({ obstacle }) => obstacle ?? []), ...unsettledSections(arbiter, leader));
+  const isLeader = leader.members.some(({ id, name }) => id === leader.nodeId && names.includes(name));
+  return { names, canStop: obstacles.length === 0, isLeader, obstacles };
+}
+
+/** Without a leader, only a node that is certainly down may stop. That allows the repair of a lost quorum. */
+function checkWithoutLeader(names: readonly string[], facts: Inspection): StopVerdict {
+  const { nodes } = viewOf(facts);
+  const stores = facts.answers.flatMap(({ status }) => (status?.role?.$case === 'store' ? [status.role.value] : []));
+  // If a store knows a leader, the refused connections may be a fault between this program and the cluster.
+  const isLeaderless = stores.length > 0 && stores.every(({ leaderId }) => leaderId === 0);
+  const isDown = (name: string): boolean =>
+    nodes.some((node) => node.name === name && (node.state === 'quarantined' || (isLeaderless && node.error?.includes('ECONNREFUSED'))));
+  if (names.every(isDown)) return { names, canStop: true, isLeader: false, obstacles: [] };
+  const absent = nodes.filter(({ state }) => state === 'unreachable').map(({ name, error }) => absence(name, `does not answer: ${error}`));
+  const message = 'no leader with a quorum answers, so the effect of a stop is unknown';
+  return { names, canStop: false, isLeader: false, obstacles: [{ kind: 'noLeader', message }, ...absent] };
+}
+
+/** The leader remembers a member as active for a while, so a store that has just restarted must confirm it. */
+function storeNode(member: StoreMember, answer: NodeAnswer | undefined, leader: StoreStatus): Node {
+  const { name, role, isActive } = member;
+  const store = answer?.status?.role?.$case === 'store' ? answer.status.role.value : undefined;
+  const follows = store?.nodeId === member.id && store.term === leader.term && store.leaderId === leader.nodeId;
+  const blocked = (obstacle: Obstacle): Node => ({ name, isOut: !isActive && !follows, isAvailable: false, obstacle });
+  if (store === undefined) return blocked(absence(name, `does not answer: ${answer?.error ?? 'it was not asked'}`));
+  if (store.quarantine !== undefined || store.nodeId !== member.id) return blocked(absence(name, `needs 'seqctl member replace ${name}'`));
+  if (!follows || !isActive) return blocked(absence(name, 'runs, but has not rejoined the leader'));
+  if (role === 'leaving' || (role === 'learner' && member.wantsVote))
+    return blocked({ kind: 'catchUp', node: name, message: `${name} is still ${role === 'leaving' ? 'leaving' : 'joining'} the voters` });
+  if (role === 'voter' && !isCaughtUp(member, store)) return blocked({ kind: 'catchUp', node: name, message: `${name} is still catching up` });
+  return { name, isOut: false, isAvailable: true, obstacle: undefined };
+}
+
+/** An AllocSvr is back once the process that answers is the incarnation that renews with the leader. */
+function allocNode(
+  alloc: AllocView,
+  answer: NodeAnswer | undefined,
+  { leaseMs, isRemoved }: { readonly leaseMs: number; readonly isRemoved: boolean },
+): Node {
+  const { id: name, state, heardMsAgo } = alloc;
+  const own = answer?.status?.role?.$case === 'alloc' ? answer.status.role.value : undefined;
+  const isSilent = heardMsAgo > leaseMs / 2;
+  const isDrained = state === 'draining' && alloc.sectionCount === 0;
+  const isOut = state === 'gone' || isDrained || alloc.waitLeftMs === 0 || (own === undefined && isSilent);
+  const unavailable = (obstacle?: Obstacle): Node => ({ name, isOut, isAvailable: false, obstacle });
+  if (isRemoved) return unavailable();
+  if (own?.allocId !== name) {
+    const why = state === 'joined' && own === undefined ? `does not answer: ${answer?.error ?? 'it was not asked'}` : 'has not come back';
+    return unavailable(absence(name, `${why} (if it is gone for good: 'seqctl alloc remove ${name}')`));
+  }
+  if (state === 'gone' || own.incarnation !== alloc.incarnation || !own.isServing || heardMsAgo < 0n || isSilent)
+    return unavailable(absence(name, 'runs, but holds no fresh lease'));
+  if (isDrained) return unavailable();
+  if (state === 'draining') return unavailable({ kind: 'moving', node: name, message: `${name} is still handing off its sections` });
+  return { name, isOut, isAvailable: true, obstacle: undefined };
+}
+
+function absence(node: string, what: string): Obstacle {
+  return { kind: 'absent', node, message: `${node} ${what}` };
+}
+
+/** The name in a config file with `workers` stands for NAME-1, NAME-2 and so on. */
+function resolveNames(asked: readonly string[], { stores, allocs }: Readonly<Record<'stores' | 'allocs', readonly Node[]>>): string[] {
+  const known = [...stores, ...allocs].map(({ name }) => name);
+  const names = asked.flatMap((name) => {
+    if (known.includes(name)) return [name];
+    const workers = allocs.filter((alloc) => alloc.name.replace(/-\d+$/, '') === name);
+    if (workers.length > 0) return workers.map((worker) => worker.name);
+    throw new SeqError(
+      'INVALID_ARGUMENT',
+      `no store or AllocSvr is called ${show(name)}; there are ${known.join(', ')}. ` +
+        'A gateway is not a member: it can stop while /readyz of the other gateways passes',
+    );
+  });
+  return [...new Set(names)];
+}
+
+function deletedData(names: readonly string[], answers: readonly NodeAnswer[]): Obstacle[] {
+  return answers.flatMap(({ status }): Obstacle[] => {
+    if (status === undefined || !names.includes(status.name) || !status.alarms.some(({ kind }) => kind === 'DELETED')) return [];
+    return [{ kind: 'dataDeleted', node: status.name, message: `files of ${status.name} were deleted, so a stop loses its data` }];
+  });
+}
+
+/** Sections that no newest incarnation owns have no owner, or still belong to a process that crashed. */
+function unsettledSections({ allocs, movingCount }: GetArbiterResponse, { sectionCount }: StoreStatus): Obstacle[] {
+  const ownedCount = allocs.reduce((sum, alloc) => sum + (alloc.state === 'gone' ? 0 : alloc.sectionCount), 0);
+  if (ownedCount < sectionCount) return [{ kind: 'moving', message: `${sectionCount - ownedCount} sections are waiting for an owner` }];
+  return movingCount > 0 ? [{ kind: 'moving', message: `${movingCount} sections are still moving` }] : [];
+}
