@@ -8,6 +8,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { requireLockedPackages } from './sbom.mjs';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const STAND_IN = 'localhost/seqsvr-stand-in';
@@ -115,12 +116,7 @@ function check() {
   if (inside('node', '-p', 'fs.existsSync("/opt/seqsvr/dist/bundle/main.js")') !== 'true') stop('the image has no bundle');
   const owner = inside('node', '-p', 'const s = require("fs").statSync("/var/lib/seqsvr"); s.uid + ":" + s.gid');
   if (owner !== USER) stop(`/var/lib/seqsvr belongs to ${owner}, and should to ${USER}`);
-  const leftovers = inside(
-    'node',
-    '-p',
-    'require("fs").readdirSync("/opt/seqsvr/node_modules").filter((name) => /^(mocha|typescript|tsx)$/.test(name)).join()',
-  );
-  if (leftovers !== '') stop(`the image has what only the build needs: ${leftovers}`);
+  requireLockedPackages(JSON.parse(inside('node', '-p', 'fs.readFileSync("/opt/seqsvr/node_modules/.package-lock.json", "utf8")')));
   return container;
 }
 

@@ -1,9 +1,17 @@
 // Locates npm for the scripts. Uses only Node built-ins, because it runs before anything is installed.
+import { execFile } from 'node:child_process';
 import { basename } from 'node:path';
+import { promisify } from 'node:util';
 
 /** Prefers the npm that started this process. pnpm and yarn set the same variable and are ignored. */
 export function npmCommand(args) {
   const starter = process.env['npm_execpath'] ?? '';
   if (/^npm-cli\.[cm]?js$/.test(basename(starter))) return { command: process.execPath, args: [starter, ...args], options: {} };
   return { command: 'npm', args, options: { shell: process.platform === 'win32' } };
+}
+
+/** Runs npm in the folder `cwd` and resolves to its stdout. Rejects with its stderr if it fails. */
+export async function npmOutput(npmArgs, cwd) {
+  const { command, args, options } = npmCommand(npmArgs);
+  return (await promisify(execFile)(command, args, { ...options, cwd, maxBuffer: 64 * 2 ** 20 })).stdout;
 }

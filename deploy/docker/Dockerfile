@@ -1,6 +1,6 @@
-# The image of a StoreSvr or an AllocSvr: docker build -f deploy/docker/Dockerfile -t seqsvr .
+# The image of a StoreSvr, an AllocSvr or a gateway: docker build -f deploy/docker/Dockerfile -t seqsvr .
 # NODE_IMAGE is the base of both stages. It needs npm and Node 20 (from 20.19), 22 (from 22.12) or 24.
-ARG NODE_IMAGE=node:20-bookworm-slim
+ARG NODE_IMAGE=node:24-bookworm-slim
 
 FROM ${NODE_IMAGE} AS build
 WORKDIR /build
