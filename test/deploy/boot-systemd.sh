@@ -1,16 +1,16 @@
 #!/bin/sh
-# boot-systemd.sh PROJECT NODE WORK: starts the systemd of this machine as the first process of another one, which sees this machine's files but
-# changes none of them, and has the package in /opt/seqsvr, the units in place, and in /etc/seqsvr what WORK/etc holds. To be run in mount, network, UTS,
-# IPC and process namespaces of its own; it ends with its last process. Everything that it writes is in memory.
+# boot-systemd.sh NODE WORK: boots this machine's systemd as the first process of a stand-in machine. The stand-in sees this
+# machine's files but changes none of them, has NODE as its node, and has nothing of seqsvr. All that it writes is in memory.
+# Run it in new mount, network, UTS, IPC and process namespaces.
 set -eu
-project=$1 node=$2 work=$3
-if [ "${4:-}" != inside ]; then
+node=$1 work=$2
+if [ "${3:-}" != inside ]; then
   # A branch of the processes' tree that is its own: a systemd takes the whole tree for itself.
   mkdir "$work/groups"
   mount -t cgroup2 cgroup2 "$work/groups"
   mkdir -p "$work/groups/$(basename "$work")"
   echo $$ >"$work/groups/$(basename "$work")/cgroup.procs"
-  exec unshare --cgroup sh "$0" "$project" "$node" "$work" inside
+  exec unshare --cgroup sh "$0" "$node" "$work" inside
 fi
 
 mount -t tmpfs tmpfs "$work/memory"
@@ -36,14 +36,15 @@ mkdir "$root/dev/pts" "$root/dev/shm"
 
 # None of this machine's own services.
 rm -rf "$root"/etc/systemd/system/* "$root"/usr/lib/systemd/system/*.target.wants/*
-cp "$project"/deploy/systemd/*.service "$root/etc/systemd/system/"
 printf '[Unit]\nRequires=basic.target systemd-journald.service\nAfter=basic.target\n' >"$root/etc/systemd/system/seqsvr-trial.target"
-rm -rf "$root/var/lib/seqsvr" "$root/etc/seqsvr"
-cp -r "$work/etc" "$root/etc/seqsvr"
-cp "$node" "$root/usr/local/bin/node"
-mkdir -p "$root/opt/seqsvr"
-mount --bind -o ro "$project" "$root/opt/seqsvr"
-chroot "$root" systemd-sysusers /opt/seqsvr/deploy/systemd/seqsvr.sysusers.conf
+rm -rf "$root/var/lib/seqsvr" "$root/etc/seqsvr" "$root"/opt/seqsvr* "$root"/usr/local/bin/seqsvr "$root"/usr/local/bin/seqctl "$root/usr/local/bin/node"
+touch "$root/usr/local/bin/node"
+mount --bind -o ro "$node" "$root/usr/local/bin/node"
+mkdir -p "$root/home/operator"
+# Everything on the stand-in runs as root already.
+rm -f "$root/usr/local/bin/sudo"
+printf '#!/bin/sh\nexec "$@"\n' >"$root/usr/local/bin/sudo"
+chmod +x "$root/usr/local/bin/sudo"
 
 ip link set lo up
 cd "$root"

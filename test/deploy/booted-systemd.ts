@@ -1,6 +1,6 @@
 import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { projectRoot } from '../project-root.js';
@@ -30,37 +30,40 @@ function inSpaces(script: string, work: string): { readonly status: number | nul
   return spawnSync('unshare', ['--mount', 'sh', '-ec', script, 'sh', work, basename(work)]);
 }
 
-/** Another machine that has this one's files, the package in /opt/seqsvr, its units, and a systemd that runs (boot-systemd.sh). */
+/** An empty machine: it has this one's programs, a running systemd, and no network (boot-systemd.sh). */
 export class BootedSystemd {
   readonly #work = mkdtempSync(join(tmpdir(), 'seqsvr-systemd-'));
   readonly #child: ChildProcess;
   #said = '';
 
-  /** `files`: what is in /etc/seqsvr, by name. */
-  constructor(files: Readonly<Record<string, string>>) {
-    for (const folder of ['memory', 'etc']) mkdirSync(join(this.#work, folder));
-    for (const [name, text] of Object.entries(files)) writeFileSync(join(this.#work, 'etc', name), text);
-    const boot = [join(projectRoot, 'test/deploy/boot-systemd.sh'), projectRoot, process.execPath, this.#work];
+  constructor() {
+    mkdirSync(join(this.#work, 'memory'));
+    const boot = [join(projectRoot, 'test/deploy/boot-systemd.sh'), process.execPath, this.#work];
     this.#child = spawn('unshare', [...SPACES, '--fork', '--kill-child', 'sh', ...boot], { stdio: ['ignore', 'pipe', 'pipe'] });
     for (const stream of [this.#child.stdout, this.#child.stderr]) stream?.on('data', (chunk: Buffer) => (this.#said += chunk.toString()));
   }
 
-  /** Runs a program there and gives what it printed. Throws, with what it said, for an exit code that is not 0. */
-  run(program: string, ...args: readonly string[]): string {
+  /** The id of its first process, as this machine sees it. */
+  get pid(): string {
     if (this.#child.exitCode !== null) throw new Error(`the machine is down: ${this.#said}`);
     const parent = this.#child.pid;
-    const first = readFileSync(`/proc/${parent}/task/${parent}/children`, 'utf8').trim();
-    const spaces = ['--target', first, '--mount', '--net', '--uts', '--ipc', '--pid', '--root', '--wd'];
-    return execFileSync('nsenter', [...spaces, program, ...args], { encoding: 'utf8', stdio: 'pipe' }).trim();
+    return readFileSync(`/proc/${parent}/task/${parent}/children`, 'utf8').trim();
   }
 
-  seqctl(...args: readonly string[]): string {
-    return this.run('node', '/opt/seqsvr/dist/src/cli/main.js', ...args);
+  /** The arguments of nsenter that run the script after them in a fresh home directory there, as ssh would. */
+  get login(): string[] {
+    const environment = ['HOME=/home/operator', 'PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin'];
+    return ['--target', this.pid, ...SPACES, '--root', '--wd', 'env', '-i', '-C', '/home/operator', ...environment, 'sh', '-ec'];
+  }
+
+  /** Runs a script there and returns what it printed. Throws, with its stderr, for an exit code that is not 0. */
+  run(script: string): string {
+    return execFileSync('nsenter', [...this.login, script], { encoding: 'utf8', stdio: 'pipe' }).trim();
   }
 
   /** One property of a unit, as `systemctl show` names them. */
   show(unit: string, property: string): string {
-    return this.run('systemctl', 'show', '--value', '--property', property, unit);
+    return this.run(`systemctl show --value --property ${property} ${unit}`);
   }
 
   async close(): Promise<void> {

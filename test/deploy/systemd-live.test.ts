@@ -1,39 +1,35 @@
-import { setTimeout as delay } from 'node:timers/promises';
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { expect } from 'chai';
-import { BootedSystemd, missingForSystemd } from './booted-systemd.js';
+import { blocksOf } from '../package/blocks.js';
+import { projectRoot } from '../project-root.js';
+import { type BootedSystemd, missingForSystemd } from './booted-systemd.js';
+import { Site, until, UNTIL_LIMIT_MS } from './site.js';
 
-const CLUSTER = 'c'.repeat(32);
-const UNTIL_LIMIT_MS = 60_000;
-const STORE = '127.0.0.1:7071';
-const ALLOC = '127.0.0.1:7091';
-const FILES = {
-  'store.yaml': `
-role: store
-name: store-1
-cluster: ${CLUSTER}
-nodeId: 1
-dataDir: /var/lib/seqsvr/store
-listen: ${STORE}
-peerListen: 127.0.0.1:7072
-adminListen: 127.0.0.1:7073
-members:
-  - { id: 1, name: store-1, peerAddress: 127.0.0.1:7072, address: ${STORE} }
-`,
-  'alloc.yaml': `
-role: alloc
-name: alloc-1
-dataDir: /var/lib/seqsvr/alloc
-stores: [${STORE}]
-listen: ${ALLOC}
-adminListen: 127.0.0.1:7093
-`,
-  environment: `SEQSVR_ENDPOINTS=${STORE}\n`,
-};
+const { version } = JSON.parse(readFileSync(join(projectRoot, 'package.json'), 'utf8'));
+const RELEASE = `seqsvr-server-${version}`;
+const SETUP = commandsOf('setup.md', '## Create a cluster');
+const COMMANDS_MAX = 15;
 
-/** With all that they forbid: what systemd-analyze calls valid could still keep Node from its work. */
-describe('the systemd units, started by a systemd', function () {
-  this.timeout(4 * UNTIL_LIMIT_MS);
-  let machine: BootedSystemd;
+describe('the setup in the manual', () => {
+  it(`takes at most ${COMMANDS_MAX} commands, even with one on each machine that installs Node`, () => {
+    for (const command of SETUP) expect(command, 'one command a line').not.to.match(/[;&|`]|\$\(/);
+    expect(SETUP.length + 3).to.be.at.most(COMMANDS_MAX);
+  });
+});
+
+describe('three empty machines without a registry', function () {
+  this.timeout(5 * UNTIL_LIMIT_MS);
+  let site: Site;
+  let first: BootedSystemd;
+  let second: BootedSystemd;
+  let third: BootedSystemd;
+  const seqctl = (line: string): string => site.run(`${RELEASE}/bin/seqctl ${line}`);
+  const next = async (): Promise<bigint> => BigInt(await until('a number is handed out', () => seqctl('seq next 42')));
+  const untilRestarted = (machine: BootedSystemd, unit: string): Promise<unknown> =>
+    until(`${unit} was restarted`, () => expect(Number(machine.show(unit, 'NRestarts'))).to.be.at.least(1));
 
   before(async function () {
     const missing = missingForSystemd();
@@ -41,76 +37,133 @@ describe('the systemd units, started by a systemd', function () {
       console.log(`      without ${missing} no systemd can be booted, so this is not checked`);
       this.skip();
     }
-    machine = new BootedSystemd(FILES);
-    await until('the system runs', () => machine.run('systemctl', 'is-system-running'));
+    site = new Site();
+    [first, second, third] = site.machines;
+    await Promise.all([site.connect(), promisify(execFile)(process.execPath, [join(projectRoot, 'scripts/pack-server.mjs'), site.home])]);
+    first.run(`mkdir -p /srv/disk /var/lib/seqsvr; echo '/srv/disk /var/lib/seqsvr none bind,nofail' >/etc/fstab`);
+    first.run('systemctl daemon-reload; mount /var/lib/seqsvr');
   });
-  after(() => machine?.close());
+  after(() => site?.close());
 
-  it('make a cluster that hands out numbers, and is backed up', async () => {
-    machine.run('systemctl', 'start', 'seqsvr-store', 'seqsvr-alloc');
+  it('become a healthy cluster with TLS by the commands of the manual', async () => {
+    expect(first.run('ip route show default')).to.equal('');
+    // The manual says to repeat its last command while nodes are starting.
+    site.run(SETUP.slice(0, -1).join('\n'));
+    await until('all six nodes are healthy', () => {
+      const status = site.run(`${RELEASE}/bin/${SETUP.at(-1)}`);
+      for (const words of ['is healthy', 'store-3', 'alloc-1', 'alloc-2', 'alloc-3']) expect(status).to.include(words);
+    });
     expect(await next()).to.equal(1n);
-    machine.run('systemctl', 'start', 'seqsvr-backup');
-    const backups = await until('a snapshot is there', () => machine.seqctl('snapshot', 'list', '/var/lib/seqsvr/backup', '-o', 'json'));
-    expect(JSON.parse(backups)).to.include({ isFresh: true });
-    await until('its figures are there', () => machine.run('grep', '-x', 'seqsvr_backup_failures_total 0', '/run/seqsvr-backup/seqsvr.prom'));
+    expect(() => first.run('set -a; . /etc/seqsvr/environment; seqctl member list --timeout 1m')).to.throw('PERMISSION_DENIED');
+    expect(third.run('systemctl is-enabled seqsvr-store seqsvr-alloc seqsvr-backup')).to.equal('enabled\nenabled\nenabled');
   });
 
-  it('bring a node back that was killed, and repeat no number', async () => {
+  it('have exactly the packages that the SBOM lists', () => {
+    const { components } = JSON.parse(site.run(`cat ${RELEASE}.cdx.json`)) as { components: { name: string; version: string }[] };
+    const manifests = "find /opt/seqsvr/ -regextype egrep -regex '.*/node_modules/(@[^/]+/)?[^/@]+/package.json'";
+    const ids = first.run(`node -p 'process.argv.slice(1).map(require).map((p) => p.name + "@" + p.version).join()' $(${manifests})`).split(',');
+    const [, uplot] = /v([\d.]+)/.exec(first.run('head -1 /opt/seqsvr/dist/src/console/page/uplot.js | cut -c1-80')) ?? [];
+    expect(new Set([...ids, `uplot@${uplot}`])).to.deep.equal(new Set(components.map(({ name, version }) => `${name}@${version}`)));
+  });
+
+  it('take backups, although each has only the keys of its own nodes', async () => {
+    expect(second.run("grep -rl 'PRIVATE KEY' /etc/seqsvr 10.0.0.2/etc | sed 's,.*/tls/,,' | sort -u").split('\n')).to.deep.equal([
+      'alloc-2/alloc-2.key',
+      'store-2/peers/store-2.key',
+      'store-2/store-2.key',
+    ]);
+    await until('a snapshot is there', () => first.run('seqctl snapshot list /var/lib/seqsvr/backup'));
+    await until('its figures are there', () => first.run("grep '^seqsvr_backup_taken_timestamp_seconds [1-9]' /run/seqsvr-backup/seqsvr.prom"));
+  });
+
+  it('keep their files, their release and their processes when a bundle is installed again', () => {
+    first.run('echo "# edited" >>/etc/seqsvr/store.yaml; echo >>/etc/seqsvr/tls/store-1/store-1.crt');
+    const state = (): string[] => [first.run('find /etc/seqsvr -type f | sort | xargs sha256sum; ls /opt'), first.show('seqsvr-store', 'MainPID')];
+    const before = state();
+    expect(first.run('10.0.0.1/install.sh')).to.include('kept /etc/seqsvr/store.yaml');
+    expect(state()).to.deep.equal(before);
+  });
+
+  it('refuse the bundle of another host or cluster, and one that finds unknown data', () => {
+    const refusal = (bundle: string): string => first.run(`${bundle}/install.sh 2>&1 || echo "exit $?"`);
+    site.run('scp -r nodes/hosts/10.0.0.2 10.0.0.1:');
+    first.run(`cp -r 10.0.0.1 other; sed -i 's/^cluster: .*/cluster: ${'c'.repeat(32)}/' other/etc/*.yaml`);
+    for (const bundle of ['10.0.0.2', 'other']) expect(refusal(bundle)).to.match(/nothing was changed: .* belongs to store-1 of cluster .*\nexit 5$/);
+    first.run('mkdir aside; mv /etc/seqsvr/*.yaml aside');
+    const withoutConfigs = refusal('other');
+    first.run('mv aside/* /etc/seqsvr');
+    expect(withoutConfigs).to.match(/nothing was changed: \/var\/lib\/seqsvr\/.*\nexit 5$/);
+  });
+
+  it('install another release beside running nodes, and go back', () => {
+    // The next release differs in two units. The operator has edited one of them.
+    const changed = ['alloc', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`).join(' ');
+    const [checksum, unpack, install] = commandsOf('services.md', '## Install a release');
+    first.run(`cp 10.0.0.1/release.tgz ${RELEASE}.tgz; echo '${site.run(`cat ${RELEASE}.tgz.sha256`)}' >${RELEASE}.tgz.sha256`);
+    first.run(`${checksum}; ${unpack}; cd ${RELEASE}; sed -i '1i# next' ${changed}; sed -i -E '/-(alloc|backup).service/d' SHA256SUMS`);
+    first.run('echo "# edited" >>/etc/systemd/system/seqsvr-backup.service');
+    const [previous, pid] = [first.run('realpath /opt/seqsvr'), first.show('seqsvr-alloc', 'MainPID')];
+    const updatedUnits = (): string => first.run("cd /etc/systemd/system; grep -l '^# next' *.service || true");
+
+    expect(first.run(`${install} 2>&1; ${install}`)).to.include('kept /etc/systemd/system/seqsvr-backup.service');
+    const current = first.run('realpath /opt/seqsvr');
+    expect(current).not.to.equal(previous);
+    expect([first.run('realpath /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([previous, 'seqsvr-alloc.service']);
+
+    first.run(commandsOf('services.md', '### Go back to the previous release').join('\n'));
+    expect([first.run('realpath /opt/seqsvr /opt/seqsvr.old'), updatedUnits()]).to.deep.equal([`${previous}\n${current}`, '']);
+    expect(first.show('seqsvr-alloc', 'MainPID')).to.equal(pid);
+  });
+
+  it('keep a program that was installed by hand as the previous one', () => {
+    const release = first.run('realpath /opt/seqsvr');
+    first.run('rm /opt/seqsvr; mkdir /opt/seqsvr; echo by hand >/opt/seqsvr/note');
+    first.run(`${release}/deploy/systemd/install.sh`);
+    expect(first.run('realpath /opt/seqsvr; cat /opt/seqsvr.old/note')).to.equal(`${release}\nby hand`);
+  });
+
+  it('start a node again until its port is free or its address is up', async () => {
     const before = await next();
-    for (const unit of ['seqsvr-store', 'seqsvr-alloc']) {
-      const pid = machine.show(unit, 'MainPID');
-      machine.run('kill', '-9', pid);
-      await until(`${unit} has another process`, () => {
-        if (['0', pid].includes(machine.show(unit, 'MainPID'))) throw new Error(machine.run('systemctl', 'show', unit));
-      });
-    }
+    const [, number] = /alloc-(\d)/.exec(seqctl('route explain 42')) ?? [];
+    const owner = site.machines[Number(number) - 1]!;
+    owner.run('systemctl stop seqsvr-alloc');
+    expect(await next(), 'a clean stop skips no number').to.equal(before + 1n);
+    owner.run(`systemd-run --unit squatter node -e 'net.createServer((socket) => socket.destroy()).listen(7091, "0.0.0.0")'`);
+    await until('the port is taken', () => owner.run('ss -Hltn sport 7091 | grep .'));
+    owner.run('systemctl start seqsvr-alloc');
+    const gateway = 'role: gateway\nname: g\nendpoints: [127.0.0.1:7071]\ninsecure: true\nlisten: 127.0.0.1:7100\nadminListen: 10.0.0.9:7103';
+    third.run(`echo '${gateway}' >/etc/seqsvr/gateway.yaml; systemctl start seqsvr-gateway`);
+    await Promise.all([untilRestarted(owner, 'seqsvr-alloc'), untilRestarted(third, 'seqsvr-gateway')]);
+    expect(owner.run('journalctl --unit seqsvr-alloc --output cat')).to.include('port 7091 is in use').and.include('status=2');
+
+    owner.run('systemctl stop squatter');
+    third.run('ip addr add 10.0.0.9/24 dev eth0');
+    await until('the gateway listens', () => third.run('ss -Hltn sport 7103 | grep 10.0.0.9'));
+    await until('the AllocSvr listens', () => owner.run('ss -Hltn sport 7091 | grep .'));
+  });
+
+  it('bring killed nodes back and repeat no number', async () => {
+    const before = await next();
+    third.run('systemctl stop seqsvr-gateway; systemctl kill --signal KILL seqsvr-store seqsvr-alloc');
+    for (const unit of ['seqsvr-store', 'seqsvr-alloc']) await untilRestarted(third, unit);
     expect((await next()) > before).to.equal(true);
   });
 
-  it('stop with exit code 0, and the next number after a clean stop of an AllocSvr is the next', async () => {
-    const before = await next();
-    machine.run('systemctl', 'restart', 'seqsvr-alloc');
-    expect(await next()).to.equal(before + 1n);
-    machine.run('systemctl', 'stop', 'seqsvr-alloc', 'seqsvr-backup');
-    machine.run('systemctl', 'stop', 'seqsvr-store');
-    // It is asked at once, and asks nobody again and again.
-    expect(machine.run('journalctl', '--unit', 'seqsvr-store', '--output', 'cat')).to.include('store-1 is the only voter');
-    for (const unit of ['seqsvr-alloc', 'seqsvr-backup', 'seqsvr-store']) expect(machine.show(unit, 'Result'), unit).to.equal('success');
+  it('stop cleanly before their disk goes, and start when it is mounted', async () => {
+    const units = ['seqsvr-alloc', 'seqsvr-backup', 'seqsvr-store'];
+    first.run('systemctl stop seqsvr-alloc; systemctl stop var-lib-seqsvr.mount');
+    for (const unit of units) expect(first.show(unit, 'Result'), unit).to.equal('success');
+    expect(first.run('journalctl --sync; journalctl --unit seqsvr-store --output cat')).to.match(
+      /nothing to hand over|^NAME +ID +TERM|^no hand-over/m,
+    );
+    first.run('mount /var/lib/seqsvr');
+    for (const unit of units) await until(`${unit} runs`, () => first.run(`systemctl is-active ${unit}`));
   });
-
-  it('start a node again until the address that its file names is there', async () => {
-    const address = '198.18.77.9';
-    machine.run('sed', '-i', `s/^adminListen: .*/adminListen: ${address}:7073/`, '/etc/seqsvr/store.yaml');
-    machine.run('sh', '-c', 'echo "insecure: true" >>/etc/seqsvr/store.yaml');
-    machine.run('systemctl', 'start', 'seqsvr-store');
-    await until('it was tried twice', () => {
-      if (Number(machine.show('seqsvr-store', 'NRestarts')) < 1) throw new Error(machine.run('systemctl', 'show', 'seqsvr-store'));
-    });
-    expect(machine.show('seqsvr-store', 'ExecMainStatus')).to.be.oneOf(['0', '3']);
-    machine.run('ip', 'addr', 'add', `${address}/32`, 'dev', 'lo');
-    await until('it serves', () => machine.run('node', '-e', `fetch('http://${address}:7073/livez').then(({ ok }) => process.exit(ok ? 0 : 1))`));
-    machine.run('systemctl', 'stop', 'seqsvr-store');
-  });
-
-  it('do not try a file with a mistake again and again', async () => {
-    machine.run('sh', '-c', 'echo "misspelt: 1" >>/etc/seqsvr/store.yaml');
-    machine.run('systemctl', 'start', 'seqsvr-store');
-    await until('it has failed', () => machine.run('systemctl', 'is-failed', 'seqsvr-store'));
-    expect([machine.show('seqsvr-store', 'ExecMainStatus'), machine.show('seqsvr-store', 'NRestarts')]).to.deep.equal(['2', '0']);
-  });
-
-  async function next(): Promise<bigint> {
-    return BigInt(await until('a number is handed out', () => machine.seqctl('--endpoints', ALLOC, 'seq', 'next', '42')));
-  }
 });
 
-/** Resolves with what `look` gives once it no longer throws. Throws what it threw last. */
-async function until<Found>(what: string, look: () => Found): Promise<Found> {
-  for (const endMs = Date.now() + UNTIL_LIMIT_MS; ; await delay(200)) {
-    try {
-      return look();
-    } catch (error) {
-      if (Date.now() > endMs) throw new Error(`not within ${UNTIL_LIMIT_MS} ms: ${what}`, { cause: error });
-    }
-  }
+/** The commands of the first block below a heading of the manual, each on one line. */
+function commandsOf(page: string, heading: string): string[] {
+  const [, below = ''] = readFileSync(join(projectRoot, 'docs', page), 'utf8').split(`\n${heading}\n`);
+  const text = blocksOf(below)[0]!.text.replaceAll('\\\n', '').replaceAll('VERSION', version);
+  return text.split('\n').filter((line) => line !== '');
 }

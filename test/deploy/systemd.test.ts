@@ -6,7 +6,7 @@ import { STOP_LIMIT_MS, SUPERVISOR_STOP_LIMIT_MS } from '../../src/daemon/proces
 import { projectRoot } from '../project-root.js';
 import { need, run } from './tools.js';
 
-const UNITS = ['store', 'alloc', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`);
+const UNITS = ['store', 'alloc', 'gateway', 'backup'].map((role) => `deploy/systemd/seqsvr-${role}.service`);
 /** Out of 10, as systemd counts: what a service could do beyond its task. */
 const EXPOSURE_MAX = 2;
 
@@ -43,11 +43,12 @@ describe('the systemd units', () => {
     for (const unit of UNITS) expect(settingsOf(unit).get('User'), unit).to.equal(user);
   });
 
-  it('start a node again that cannot run yet, and leave one alone that a person has to look at', () => {
+  it('restart a node after a pause and without a limit, unless it refused to run for safety', () => {
     for (const unit of UNITS) {
       const settings = settingsOf(unit);
       expect([settings.get('Restart'), settings.get('StartLimitIntervalSec')], unit).to.deep.equal(['always', '0']);
-      expect(settings.get('RestartPreventExitStatus')?.split(' ').map(Number), unit).to.deep.equal([EXIT.usage, EXIT.unsafe]);
+      expect(Number.parseInt(settings.get('RestartSec') ?? '', 10), unit).to.be.at.least(2);
+      expect(settings.get('RestartPreventExitStatus')?.split(' ').map(Number), unit).to.deep.equal([EXIT.unsafe]);
     }
   });
 

@@ -2,6 +2,20 @@ import { type Mutant, mutant } from './mutant.js';
 
 /** Seeded bugs in src/cli and src/verify. */
 export const CLI_MUTANTS: readonly Mutant[] = [
+  mutant('bundle-has-every-key', {
+    rule: "a host's bundle holds only the keys of its own nodes",
+    file: 'cli/host-bundle.ts',
+    from: 'path.startsWith(name + sep)',
+    to: 'path.startsWith(name)',
+    test: ['cli/host-bundle.test.ts', 'gives each host its own configs, keys and units'],
+  }),
+  mutant('certificate-not-verified', {
+    rule: 'a certificate that OpenSSL would reject is never written',
+    file: 'cli/cert/x509.ts',
+    from: 'rejectedUses(result, request)',
+    to: '[]',
+    test: ['cli/cert/foreign-ca.test.ts', 'are not issued by an intermediate CA that the path length of its root forbids'],
+  }),
   mutant('failed-backup-waits-for-its-turn', {
     rule: 'a backup that failed is tried again within a minute',
     file: 'cli/snapshot/schedule.ts',

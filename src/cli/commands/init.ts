@@ -17,6 +17,8 @@ import type { StoreMember } from '../../rpc/gen/seqsvr/v1/admin.js';
 import type { KeyedCertificate } from '../cert/x509.js';
 import { asLeaf, type Choose, type Command, defineCommand } from '../command.js';
 import { CONNECTION_OPTIONS, DRY_RUN, parseFormat } from '../connection.js';
+import { contextFile, readContexts, writeContexts } from '../contexts.js';
+import type { HostBundle, NewFile } from '../host-bundle.js';
 import { type Format, type Output, print } from '../output.js';
 import type { Streams } from '../terminal.js';
 import { NODE_DAYS, validityFrom } from './cert.js';
@@ -30,6 +32,8 @@ const PORT_MAX = 65_535;
 /** Where deploy/ puts the data and the certificates of nodes. */
 const DATA_ROOT = '/var/lib/seqsvr';
 const TLS_ROOT = '/etc/seqsvr/tls';
+/** The directory of seqsvr-backup.service in DATA_ROOT. */
+const BACKUP = 'backup';
 const COMMENT_WIDTH = 116;
 
 const CA_DAYS = 3_650;
@@ -77,13 +81,27 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           default: false,
           describe: 'Enable TLS on all ports; writes two CAs and the node and admin certificates to tls/ in --out',
         })
-        .option('tls-dir', { type: 'string', describe: 'Path of the tls directory on the nodes (default: where it is written)', requiresArg: true })
+        .option('tls-dir', {
+          type: 'string',
+          describe: 'Path of the tls directory on the nodes (default: where it is written; /etc/seqsvr/tls with --release)',
+          requiresArg: true,
+        })
+        .option('release', {
+          type: 'string',
+          describe: 'A seqsvr-server-VERSION.tgz; writes a bundle for each host, which installs it as services, to hosts/ in --out',
+          requiresArg: true,
+        })
+        .option('save-context', {
+          type: 'string',
+          describe: 'Save the addresses and your credentials as a new context of this name',
+          requiresArg: true,
+        })
         .option('insecure', { type: 'boolean', default: false, describe: 'Allow non-loopback addresses without TLS' })
         .option('admin-ports', { type: 'boolean', default: true, describe: 'Serve metrics, probes and the console at PORT+100 of each node' })
         .options({ 'dry-run': DRY_RUN, output: CONNECTION_OPTIONS.output })
         .example(
-          '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 --out nodes --tls --tls-dir /etc/seqsvr/tls',
-          'Configure three machines, each with a store and an AllocSvr',
+          '$0 init --peers a=10.0.0.1:7071,b=10.0.0.2:7071,c=10.0.0.3:7071 --out nodes --tls --release seqsvr-server-0.3.0.tgz',
+          'Write bundles for three machines, each with a store and an AllocSvr',
         )
         .example('$0 init --peers a=127.0.0.1:7071 --out nodes --data ./data', 'Configure one store and one AllocSvr on this machine'),
     (args) =>
@@ -97,6 +115,8 @@ export function initCommand({ output }: Streams, choose: Choose): Command {
           hasAdminPorts: args['admin-ports'],
           isTls: args.tls,
           tlsDir: args['tls-dir'],
+          release: args.release,
+          context: args['save-context'],
           out: args.out,
           isDryRun: args['dry-run'],
         };
@@ -111,55 +131,108 @@ interface InitArgs extends Omit<InitOptions, 'clusterId' | 'tlsRoot'> {
   readonly isTls: boolean;
   /** The certificate directory on the nodes. `undefined` if it is where the files are written. */
   readonly tlsDir: string | undefined;
+  /** The release that the hosts' bundles install. Absent: no bundles. */
+  readonly release?: string | undefined;
+  /** The name of the context to save. Absent: none. */
+  readonly context?: string | undefined;
   readonly isDryRun: boolean;
   readonly output: Format;
 }
 
 /**
- * `seqsvr init` writes the config files and certificates of a new cluster. Throws RefusedError, without writing
- * anything, if one of them exists.
+ * `seqsvr init` writes the config files and certificates of a new cluster, and on request a bundle for each host and the
+ * operator's context. Throws RefusedError, without writing anything, if one of them exists.
  */
 export async function init(
   args: InitArgs,
   { output, random, clock }: { readonly output: Output; readonly random: Random; readonly clock: Clock },
 ): Promise<number> {
   const clusterId = random.id128();
-  const tlsOut = join(args.out, 'tls');
-  if (args.tlsDir !== undefined && !args.isTls) throw new SeqError('INVALID_ARGUMENT', '--tls-dir requires --tls');
-  const tlsRoot = args.isTls ? resolve(args.tlsDir ?? tlsOut) : undefined;
+  const tlsRoot = tlsRootOf(args);
   const nodes = initFiles({ ...args, clusterId, tlsRoot });
-  const files = nodes.map((file) => ({ ...file, file: join(args.out, `${file.name}.yaml`) }));
-  const made = args.isTls ? await initTls(nodes, { random, nowMs: clock.wallMs() }) : [];
-  const certificates = made.map((pem) => ({ ...pem, file: join(tlsOut, pem.path) }));
-  const existing = [...files, ...certificates].filter(({ file }) => existsSync(file)).map(({ file }) => file);
+  const pems = args.isTls ? await initTls(nodes, { random, nowMs: clock.wallMs() }) : [];
+  const bundles = await bundlesOf(args, nodes, pems);
+  const saveContext = args.context === undefined ? undefined : prepareContext(args.context, args);
+
+  const configs = nodes.map(({ name, role, text }) => ({ name, role, path: join(args.out, `${name}.yaml`), content: text, mode: 0o640 }));
+  const certificates = below(join(args.out, 'tls'), pems);
+  const folderOfBundle = ({ name }: HostBundle): string => join(args.out, 'hosts', name);
+  const listed = [...[...configs, ...certificates].map(({ path }) => path), ...bundles.map(folderOfBundle)];
+  const existing = listed.filter((path) => existsSync(path));
   if (existing.length > 0)
     throw new RefusedError(`nothing was written: ${existing.join(', ')} ${existing.length === 1 ? 'is' : 'are'} there already, and may be in use`);
-  const written = files.map(({ name, role, file }) => ({ name, role, file }));
-  if (!args.isDryRun) {
-    mkdirSync(args.out, { recursive: true });
+  const bundled = bundles.flatMap((bundle) => below(folderOfBundle(bundle), bundle.files));
+  for (const { path, content, mode } of args.isDryRun ? [] : [...configs, ...certificates, ...bundled]) {
+    mkdirSync(dirname(path), { recursive: true });
     // 'wx' also protects a file that was created after the check above.
-    for (const { file, text } of files) writeFileSync(file, text, { flag: 'wx', mode: 0o640 });
-    for (const { file, text, isKey } of certificates) {
-      mkdirSync(dirname(file), { recursive: true });
-      writeFileSync(file, text, { flag: 'wx', mode: isKey ? 0o600 : 0o644 });
-    }
+    writeFileSync(path, content, { flag: 'wx', mode });
   }
-  const table = args.isDryRun
-    ? files.map(({ file, text }) => `--- ${file}\n${text}`).join('')
-    : [...written, ...certificates].map(({ file }) => `${file}\n`).join('');
-  const body = { clusterId, isWritten: !args.isDryRun, files: written, certificates: certificates.map(({ file }) => file) };
-  print(output, args.output, { kind: 'ConfigWritten', body, table });
+
+  const lines = args.isDryRun ? configs.map(({ path, content }) => `--- ${path}\n${content}`) : listed.map((path) => `${path}\n`);
+  const body = {
+    clusterId,
+    isWritten: !args.isDryRun,
+    files: configs.map(({ name, role, path }) => ({ name, role, file: path })),
+    certificates: certificates.map(({ path }) => path),
+    ...(args.release === undefined ? {} : { bundles: bundles.map(folderOfBundle) }),
+  };
+  print(output, args.output, { kind: 'ConfigWritten', body, table: lines.join('') });
   if (args.isDryRun) return EXIT.ok;
-  if (tlsRoot !== undefined) {
-    output.talk(
-      `copy each node's directory from ${tlsOut} to ${tlsRoot}/NAME; keep ${join(tlsOut, 'roots')} off the nodes, because its keys can issue any identity`,
-    );
-    output.talk(`your credentials are in ${join(tlsOut, 'admin')}; save them with 'seqctl config set-context' to omit --ca, --cert and --key`);
+  saveContext?.(output);
+  for (const line of nextSteps(args, nodes)) output.talk(line);
+  return EXIT.ok;
+}
+
+/** The certificate directory on the nodes, or `undefined` without TLS. */
+function tlsRootOf({ isTls, tlsDir, release, out }: InitArgs): string | undefined {
+  if (tlsDir !== undefined && !isTls) throw invalid('--tls-dir requires --tls');
+  return isTls ? resolve(tlsDir ?? (release === undefined ? join(out, 'tls') : TLS_ROOT)) : undefined;
+}
+
+async function bundlesOf(args: InitArgs, nodes: readonly InitFile[], pems: readonly NewFile[]): Promise<HostBundle[]> {
+  if (args.release === undefined) return [];
+  if (args.dataRoot !== DATA_ROOT)
+    throw invalid(`with --release, --data must be ${DATA_ROOT}, where the units may write, got ${args.dataRoot}; mount your disk there`);
+  if ((tlsRootOf(args) ?? TLS_ROOT) !== TLS_ROOT) throw invalid(`with --release, --tls-dir must be ${TLS_ROOT}, got ${args.tlsDir}`);
+  if (nodes.some(({ name }) => name === BACKUP))
+    throw invalid(`with --release no node may be called ${BACKUP}: that is the directory of the snapshots`);
+  // Loaded on demand, because only --release needs the tar library.
+  return (await import('../host-bundle.js')).hostBundles(args.release, nodes, pems);
+}
+
+/** Returns a function that saves the operator's context. Throws RefusedError if the name is in use. */
+function prepareContext(text: string, { stores, isTls, out }: InitArgs): (output: Output) => void {
+  const [name, path] = [parseName(text, '--save-context'), contextFile()];
+  const { current = name, contexts } = readContexts(path);
+  if (Object.hasOwn(contexts, name))
+    throw new RefusedError(`nothing was written: the context ${name} exists; choose another name, or run 'seqctl config delete-context ${name}'`);
+  const context = { endpoints: stores.map(({ address }) => address).join(','), ...(isTls ? filesIn(resolve(out, 'tls', ADMIN), ADMIN) : {}) };
+  return (output) => {
+    writeContexts(path, { current, contexts: { ...contexts, [name]: context } });
+    output.talk(`saved the context ${name}${current === name ? '' : `; ${current} stays current until 'seqctl config use-context ${name}'`}`);
+  };
+}
+
+function below(folder: string, files: readonly NewFile[]): NewFile[] {
+  return files.map((file) => ({ ...file, path: join(folder, file.path) }));
+}
+
+function nextSteps(args: InitArgs, nodes: readonly InitFile[]): string[] {
+  const tlsOut = join(args.out, 'tls');
+  const lines: string[] = [];
+  if (args.isTls) {
+    const copy = args.release === undefined ? `copy each node's directory from ${tlsOut} to ${tlsRootOf(args)}/NAME; ` : '';
+    lines.push(`${copy}keep ${join(tlsOut, ROOTS)} off the nodes, because its keys can issue any identity`);
+    const save = args.context === undefined ? "; save them with 'seqctl config set-context' to omit --ca, --cert and --key" : '';
+    lines.push(`your credentials are in ${join(tlsOut, ADMIN)}${save}`);
   }
   const admins = nodes.flatMap(({ name, admin }) => (admin === undefined ? [] : [`${name} ${args.isTls ? 'https' : 'http'}://${admin}/`]));
-  if (admins.length > 0) output.talk(`the console and /metrics will be at: ${admins.join(', ')}`);
-  output.talk("put each file on its machine, then start ALL stores there with 'seqsvr start --config FILE', and the AllocSvrs after them");
-  return EXIT.ok;
+  if (admins.length > 0) lines.push(`the console and /metrics will be at: ${admins.join(', ')}`);
+  const start =
+    args.release === undefined
+      ? "put each file on its machine, then start ALL stores there with 'seqsvr start --config FILE', and the AllocSvrs after them"
+      : `copy each directory in ${join(args.out, 'hosts')} to its machine, and run its install.sh there as root`;
+  return [...lines, start];
 }
 
 /** A node as given on the command line, such as `a=10.0.0.1:7071`. */
@@ -195,6 +268,8 @@ interface InitFile {
   readonly address: string;
   /** The address at which others reach the admin port, if there is one. */
   readonly admin: string | undefined;
+  /** The paths of its TLS files on its machine, or `undefined` without TLS. */
+  readonly tls: TlsFiles | undefined;
   readonly text: string;
 }
 
@@ -238,6 +313,7 @@ export function initFiles(options: InitOptions): InitFile[] {
   const taken = new Set(addresses);
   const fileOf = (role: InitFile['role'], { name, address }: NamedAddress, settings: object): InitFile => {
     const admin = hasAdminPorts ? claimAdminAddress(address, taken) : undefined;
+    const tls = tlsRoot === undefined ? undefined : tlsFilesOf({ name, role }, tlsRoot);
     const text = annotated(role, {
       role,
       name,
@@ -247,10 +323,10 @@ export function initFiles(options: InitOptions): InitFile[] {
       adminListen: admin && listenFor(admin),
       ...settings,
       ...(insecure ? { insecure } : {}),
-      ...(tlsRoot === undefined ? {} : { tls: tlsFilesOf({ name, role }, tlsRoot) }),
+      tls,
     });
     requireValid({ name, text });
-    return { name, role, address, admin, text };
+    return { name, role, address, admin, tls, text };
   };
   return [
     ...members.map((member) => fileOf('store', member, { nodeId: member.id, peerListen: listenFor(member.peerAddress), members, ...joining })),
@@ -344,14 +420,6 @@ function invalid(message: string): SeqError {
   return new SeqError('INVALID_ARGUMENT', message);
 }
 
-/** A PEM file, with its path relative to the TLS directory. */
-interface PemFile {
-  readonly path: string;
-  readonly text: string;
-  /** A private key must be readable only by its owner. */
-  readonly isKey: boolean;
-}
-
 /** Returns the paths of a node's TLS files under `folder`. */
 function tlsFilesOf({ name, role }: Pick<InitFile, 'name' | 'role'>, folder: string): TlsFiles & { readonly peer?: TlsFiles } {
   const own = join(folder, name);
@@ -362,7 +430,7 @@ function tlsFilesOf({ name, role }: Pick<InitFile, 'name' | 'role'>, folder: str
  * Creates a client CA, a peer CA, and a directory for each node and for one operator. Each directory holds only what
  * its owner needs. Throws INVALID_ARGUMENT if a node has a reserved name.
  */
-async function initTls(nodes: readonly InitFile[], { random, nowMs }: { readonly random: Random; readonly nowMs: number }): Promise<PemFile[]> {
+async function initTls(nodes: readonly InitFile[], { random, nowMs }: { readonly random: Random; readonly nowMs: number }): Promise<NewFile[]> {
   const taken = nodes.find(({ name }) => name === ROOTS || name === ADMIN);
   if (taken !== undefined)
     throw new SeqError(
@@ -390,14 +458,14 @@ function filesIn(folder: string, name: string): TlsFiles {
   return { ca: join(folder, 'ca.crt'), cert: join(folder, `${name}.crt`), key: join(folder, `${name}.key`) };
 }
 
-function folderOf(folder: string, name: string, root: KeyedCertificate, own: KeyedCertificate): PemFile[] {
-  return [{ path: join(folder, 'ca.crt'), text: root.cert, isKey: false }, ...pair(join(folder, name), own)];
+function folderOf(folder: string, name: string, root: KeyedCertificate, own: KeyedCertificate): NewFile[] {
+  return [{ path: join(folder, 'ca.crt'), content: root.cert, mode: 0o644 }, ...pair(join(folder, name), own)];
 }
 
-function pair(path: string, { cert, key }: KeyedCertificate): PemFile[] {
+function pair(path: string, { cert, key }: KeyedCertificate): NewFile[] {
   return [
-    { path: `${path}.crt`, text: cert, isKey: false },
-    { path: `${path}.key`, text: key, isKey: true },
+    { path: `${path}.crt`, content: cert, mode: 0o644 },
+    { path: `${path}.key`, content: key, mode: 0o600 },
   ];
 }
 

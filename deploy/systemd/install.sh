@@ -1,0 +1,78 @@
+#!/bin/sh
+# install.sh [DIRECTORY]: makes an unpacked release the program of this machine. The default is the release of this script.
+# It switches the link /opt/seqsvr, keeps the previous program as /opt/seqsvr.old, and updates the units that nobody edited.
+# It needs no network, restarts nothing, and touches neither configs nor data. Running it again changes nothing.
+set -eu
+umask 022
+# The units find node in these directories.
+PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+CURRENT=/opt/seqsvr
+RELEASES=/opt/seqsvr-releases
+
+fail() {
+  echo "install.sh: $*" >&2
+  exit 1
+}
+
+version_of() {
+  node -p 'require(process.argv[1]).version' "$1/package.json"
+}
+
+# Points the link $2 at $1 in one step. A directory in its place was installed by hand, and joins the releases first.
+point() {
+  if [ -d "$2" ] && [ ! -L "$2" ]; then mv -T "$2" "$(mktemp -d "$RELEASES/manual-XXXXXX")"; fi
+  ln -sfn "$1" "$2.next"
+  mv -T "$2.next" "$2"
+}
+
+[ "$(id -u)" = 0 ] || fail 'run this as root'
+[ -d /run/systemd/system ] || fail 'this machine does not run systemd; see "Other service managers" in docs/services.md'
+command -v node >/dev/null || fail 'Node.js is not in /usr/local/bin or /usr/bin, where the units look for it'
+node -e 'const [a, b] = process.versions.node.split(".").map(Number); process.exit(a > 22 || (a === 22 && b >= 12) || (a === 20 && b >= 19) ? 0 : 1)' ||
+  fail "seqsvr needs Node.js 20.19, or 22.12 or newer, and this is $(node --version)"
+
+source=$(realpath "${1:-$(dirname "$0")/../..}")
+mkdir -p "$RELEASES"
+if [ "$(dirname "$source")" = "$(realpath "$RELEASES")" ] && [ -d "$source" ]; then
+  release=$source
+else
+  [ -f "$source/SHA256SUMS" ] || fail "$source is not an unpacked seqsvr-server-VERSION.tgz: it has no SHA256SUMS"
+  # The hash keeps two builds of one version apart, so that the files of a running node never change.
+  release=$(realpath "$RELEASES")/$(version_of "$source")-$(sha256sum <"$source/SHA256SUMS" | cut -c1-12)
+  if [ ! -d "$release" ]; then
+    rm -rf "$release.part"
+    cp -R "$source" "$release.part"
+    chmod -R u=rwX,go=rX "$release.part"
+    (cd "$release.part" && sha256sum --check --quiet SHA256SUMS) || fail "$source is damaged; unpack it again"
+    (cd "$release.part" && node -e 'require("classic-level")') || fail 'the storage engine does not load on this platform; see docs/services.md'
+    sync -f "$release.part"
+    mv -T "$release.part" "$release"
+  fi
+fi
+
+systemd-sysusers "$release/deploy/systemd/seqsvr.sysusers.conf"
+for unit in "$release"/deploy/systemd/*.service; do
+  name=$(basename "$unit")
+  installed=/etc/systemd/system/$name
+  if [ ! -e "$installed" ] && [ ! -L "$installed" ] || cmp -s "$installed" "$CURRENT/deploy/systemd/$name"; then
+    install -m 644 "$unit" "$installed"
+  elif ! cmp -s "$installed" "$unit"; then
+    echo "kept $installed, which was edited; compare it with $CURRENT/deploy/systemd/$name" >&2
+  fi
+done
+
+if [ "$(realpath "$CURRENT")" != "$release" ]; then
+  if [ -L "$CURRENT" ]; then
+    point "$(realpath "$CURRENT")" "$CURRENT.old"
+  elif [ -d "$CURRENT" ]; then
+    previous=$(mktemp -d "$RELEASES/manual-XXXXXX")
+    mv -T "$CURRENT" "$previous"
+    point "$previous" "$CURRENT.old"
+  fi
+  point "$release" "$CURRENT"
+fi
+for program in seqsvr seqctl; do
+  [ -e "/usr/local/bin/$program" ] || ln -sfn "$CURRENT/bin/$program" "/usr/local/bin/$program"
+done
+systemctl daemon-reload
+echo "$CURRENT is seqsvr $(version_of "$release"); a running node keeps its version until it restarts"
