@@ -1,0 +1,7 @@
+apiVersion: v2
+name: seqsvr
+description: A replicated sequence service
+type: application
+version: 0.3.0
+appVersion: 0.3.0
+kubeVersion: '>=1.25.0-0'

@@ -1,0 +1,504 @@
+# Alerts on seqsvr's own metrics (OPERATIONS.md, "Metrics and probes"). Load recording.yml too. severity is critical (numbers
+# do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in this package:
+# put the address in front of it at which your people read it.
+groups:
+  - name: seqsvr-quorum
+    rules:
+      - alert: SeqsvrNotScraped
+        expr: absent(up{job="seqsvr-store"}) or absent(up{job="seqsvr-alloc"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Prometheus has no target {{ $labels.job }}
+          description: No alert of this file can fire for what is not scraped.
+          runbook_url: docs/runbooks.md#seqsvrnotscraped
+
+      - alert: SeqsvrNoLeader
+        expr: max by (set) (seqsvr_raft_has_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No store of set '{{ $labels.set }}' knows a leader
+          description: Leases cannot be renewed and max_seq cannot be raised. Numbers stop when leases end.
+          runbook_url: docs/runbooks.md#seqsvrnoleader
+
+      - alert: SeqsvrInsufficientStores
+        expr: sum by (set) (up{job="seqsvr-store"}) < (count by (set) (up{job="seqsvr-store"}) + 1) / 2
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: Only {{ $value }} stores of set '{{ $labels.set }}' can be reached, fewer than a majority
+          description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+          runbook_url: docs/runbooks.md#seqsvrinsufficientstores
+
+      - alert: SeqsvrStoreDown
+        expr: up{job="seqsvr-store"} == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} cannot be scraped
+          description: A set of three stores goes on with two, and stops with one.
+          runbook_url: docs/runbooks.md#seqsvrstoredown
+
+      - alert: SeqsvrLoneStore
+        expr: max by (set) (seqsvr_raft_members) == 1 and max by (set) (max_over_time(seqsvr_raft_members[7d])) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Set '{{ $labels.set }}' has only one store left
+          description: If its disk fails, the set is lost. 'seqctl member config' prepares further stores.
+          runbook_url: docs/runbooks.md#seqsvrlonestore
+
+      - alert: SeqsvrStoreApart
+        expr: seqsvr_raft_has_leader == 0 and on (set) max by (set) (seqsvr_raft_has_leader) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} knows no leader, and others do
+          description: It does not count for the majority.
+          runbook_url: docs/runbooks.md#seqsvrstoreapart
+
+      - alert: SeqsvrLeaderChurn
+        expr: max by (set) (increase(seqsvr_raft_leader_changes_total[15m])) >= 4
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The leader of set '{{ $labels.set }}' changed {{ $value | humanize }} times in 15 minutes
+          description: Each change holds raises up for about one election.
+          runbook_url: docs/runbooks.md#seqsvrleaderchurn
+
+      - alert: SeqsvrStoreTrails
+        expr: max by (set) (seqsvr_raft_commit_index) - on (set) group_right () seqsvr_raft_applied_index > 10000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} is {{ $value | humanize }} entries behind
+          description: More than stays in the log (keepLogEntries), so it needs a snapshot, and does not help when another store is lost.
+          runbook_url: docs/runbooks.md#seqsvrstoretrails
+
+      - alert: SeqsvrPeersRefused
+        expr: sum by (set, instance, reason) (increase(seqsvr_peer_refused_total[10m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} refuses a peer ({{ $labels.reason }})
+          description: A store of another cluster, with another data directory, or something that is not a store.
+          runbook_url: docs/runbooks.md#seqsvrpeersrefused
+
+      - alert: SeqsvrFsyncSlow
+        expr: instance:seqsvr_store_fsync_duration_seconds:p99_rate5m > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)
+          description: Each raise waits for one on a majority of the stores. At the length of an election the leader hands over.
+          runbook_url: docs/runbooks.md#seqsvrfsyncslow
+
+      - alert: SeqsvrFsyncStalled
+        expr: instance:seqsvr_store_fsync_duration_seconds:p99_rate5m > 0.5
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Synced writes of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99), as long as an election
+          description: Leaders with such a disk are deposed again and again.
+          runbook_url: docs/runbooks.md#seqsvrfsyncslow
+
+      - alert: SeqsvrMemberSilent
+        expr: seqsvr_raft_members - seqsvr_raft_members_active > 0 and on (set, instance) seqsvr_raft_is_leader == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The leader of set '{{ $labels.set }}' does not hear {{ $value }} of the stores
+          description: They do not count for the majority, whatever their own scrapes say.
+          runbook_url: docs/runbooks.md#seqsvrmembersilent
+
+      - alert: SeqsvrPeerFar
+        expr: instance_peer:seqsvr_raft_peer_rtt_seconds:p99_rate5m > 0.15
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Heartbeats of {{ $labels.instance }} to {{ $labels.peer }} are answered after {{ $value | humanizeDuration }} (p99)
+          description: Raises and lease renewals wait for a majority. At the length of an election the member deposes its leader.
+          runbook_url: docs/runbooks.md#seqsvrpeerfar
+
+      - alert: SeqsvrProposalsFail
+        expr: |
+          sum by (set) (rate(seqsvr_raft_proposals_failed_total[5m]))
+            > 0.01 * (sum by (set) (rate(seqsvr_raft_proposals_committed_total[5m])) + sum by (set) (rate(seqsvr_raft_proposals_failed_total[5m])))
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 1 % of the proposals of set '{{ $labels.set }}' fail
+          description: Raises, registrations and decisions are tried again, and come late.
+          runbook_url: docs/runbooks.md#seqsvrproposalsfail
+
+      - alert: SeqsvrStoreQuarantined
+        expr: seqsvr_store_quarantined == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} is quarantined because its data is corrupt
+          description: A set of three cannot lose another store. 'seqctl member replace NAME' lets it rejoin.
+          runbook_url: docs/runbooks.md#seqsvrstorequarantined
+
+      - alert: SeqsvrStateDiffers
+        expr: increase(seqsvr_store_state_differs_total[1h]) > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: Replicas of {{ $labels.instance }} held different states after the same entry
+          description: Faulty memory, a faulty disk or a bug. Keep all data; 'seqctl endpoint hash' finds the store that differs.
+          runbook_url: docs/runbooks.md#seqsvrstatediffers
+
+      - alert: SeqsvrDataDeleted
+        expr: increase(seqsvr_store_data_deleted_total[5m]) > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: Files in the data directory of {{ $labels.instance }} were deleted
+          description: Its data exists only while it runs. Run 'seqctl snapshot save FILE' before any store restarts.
+          runbook_url: docs/runbooks.md#seqsvrdatadeleted
+
+      - alert: SeqsvrDiskStalls
+        expr: increase(seqsvr_store_disk_stalls_total[15m]) > 0
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: A write of {{ $labels.instance }} took longer than an election
+          description: If it was the leader, it has stepped down.
+          runbook_url: docs/runbooks.md#seqsvrfsyncslow
+
+      - alert: SeqsvrDiskLow
+        expr: seqsvr_store_disk_free_bytes < 0.2 * seqsvr_store_disk_size_bytes
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, less than 20 %
+          description: A store exits with ENOSPC when its disk is full.
+          runbook_url: docs/runbooks.md#seqsvrdisklow
+
+      - alert: SeqsvrDiskFull
+        expr: seqsvr_store_disk_free_bytes < 0.05 * seqsvr_store_disk_size_bytes
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: StoreSvr {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, less than 5 %
+          description: A store exits with ENOSPC when its disk is full.
+          runbook_url: docs/runbooks.md#seqsvrdisklow
+
+  - name: seqsvr-placement
+    rules:
+      - alert: SeqsvrNothingServes
+        expr: |
+          sum by (set) (seqsvr_alloc_serving) == 0
+            or sum by (set) (up{job="seqsvr-alloc"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: No AllocSvr of set '{{ $labels.set }}' serves
+          description: Every call fails or waits. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+          runbook_url: docs/runbooks.md#seqsvrnothingserves
+
+      # Stores of release 0.1.0 do not report expired sections.
+      - alert: SeqsvrSectionsUnassigned
+        expr: |
+          max by (set) ((seqsvr_arbiter_sections_unassigned + seqsvr_arbiter_sections_expired or seqsvr_arbiter_sections_unassigned)
+            and on (set, instance) seqsvr_arbiter_active == 1) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: Nobody serves {{ $value }} sections of set '{{ $labels.set }}'
+          description: Calls for their uids fail or wait. 'seqctl arbiter status' says why there is no takeover.
+          runbook_url: docs/runbooks.md#seqsvrsectionsunassigned
+
+      - alert: SeqsvrAllocDown
+        expr: up{job="seqsvr-alloc"} == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: AllocSvr {{ $labels.instance }} cannot be scraped
+          description: Others serve its sections, each with more to do.
+          runbook_url: docs/runbooks.md#seqsvrallocdown
+
+      - alert: SeqsvrRouteChurn
+        expr: max by (set) (changes(seqsvr_route_version[15m])) > 20
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The routing table of set '{{ $labels.set }}' changes all the time
+          description: Sections move again and again; each move costs their callers a redirect.
+          runbook_url: docs/runbooks.md#seqsvrroutechurn
+
+      - alert: SeqsvrCountersJumped
+        expr: sum by (set, instance) (increase(seqsvr_alloc_handoffs_total{result="fell_back"}[15m])) > 0
+        for: 0m
+        labels: { severity: info }
+        annotations:
+          summary: Sections came to {{ $labels.instance }} without their counters
+          description: Their uids jumped to the former owner's highest number. Numbers stay unique and growing.
+          runbook_url: docs/runbooks.md#seqsvrcountersjumped
+
+      - alert: SeqsvrVersionsDiffer
+        expr: count by (set) (count by (set, version) (seqsvr_build_info)) > 1
+        for: 1h
+        labels: { severity: info }
+        annotations:
+          summary: Set '{{ $labels.set }}' runs {{ $value }} versions of seqsvr
+          description: An upgrade is unfinished. 'seqctl cluster version' lists the nodes.
+          runbook_url: docs/runbooks.md#seqsvrversionsdiffer
+
+      - alert: SeqsvrArbiterPaused
+        expr: max by (set) (seqsvr_arbiter_paused and seqsvr_arbiter_active == 1) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: An operator has paused the arbiter of set '{{ $labels.set }}'
+          description: The sections of a failed AllocSvr get no new owner until 'seqctl arbiter resume'.
+          runbook_url: docs/runbooks.md#seqsvrarbiterpaused
+
+      - alert: SeqsvrArbiterHeld
+        expr: max by (set) (seqsvr_arbiter_held unless seqsvr_arbiter_paused == 1) == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: The arbiter of set '{{ $labels.set }}' is blocked and reassigns no sections
+          description: Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says which.
+          runbook_url: docs/runbooks.md#seqsvrarbiterheld
+
+  - name: seqsvr-leases
+    rules:
+      - alert: SeqsvrSecondOwner
+        expr: increase(seqsvr_alloc_floor_alarms_total[10m]) > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: A caller of {{ $labels.instance }} had seen a higher number than this owner handed out
+          description: The number came from elsewhere, or a section had two owners. 'seqctl alarm list' has the details.
+          runbook_url: docs/runbooks.md#seqsvrsecondowner
+
+      - alert: SeqsvrMonotonicityViolation
+        expr: seqsvr_client_monotonicity_violations_total > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: A client at {{ $labels.instance }} got a number that breaks the promised order
+          description: A number twice, or one that is not above an earlier one. Applications may have stored wrong orders.
+          runbook_url: docs/runbooks.md#seqsvrmonotonicityviolation
+
+      - alert: SeqsvrLeaseNearEnd
+        expr: |
+          max_over_time(seqsvr_alloc_lease_remaining_seconds[2m])
+            < 0.5 * max_over_time(seqsvr_alloc_lease_remaining_seconds[1h])
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The lease of {{ $labels.instance }} was never above half of what it usually is for 2 minutes
+          description: Renewals are late. When the lease ends it stops serving.
+          runbook_url: docs/runbooks.md#seqsvrleasenearend
+
+      - alert: SeqsvrLeaseLost
+        expr: increase(seqsvr_alloc_lease_losses_total[15m]) > 0
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: AllocSvr {{ $labels.instance }} lost its lease
+          description: It handed nothing out until it had another one. Calls waited or failed.
+          runbook_url: docs/runbooks.md#seqsvrleaselost
+
+      - alert: SeqsvrRenewalsFail
+        expr: instance:seqsvr_alloc_lease_renewals_failed:ratio_rate5m > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the renewals of {{ $labels.instance }} fail'
+          description: It stops serving if no renewal succeeds for a whole lease.
+          runbook_url: docs/runbooks.md#seqsvrrenewalsfail
+
+      - alert: SeqsvrClockJumps
+        expr: sum by (set, instance) (increase(seqsvr_clock_jump_total[1h])) > 3
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: A clock of {{ $labels.instance }} jumped {{ $value | humanize }} times in an hour
+          description: Leases depend on clock rates. Each jump costs one renewal; a clock that keeps jumping is not to be trusted.
+          runbook_url: docs/runbooks.md#seqsvrclockjumps
+
+      - alert: SeqsvrEventLoopLag
+        expr: nodejs_eventloop_lag_p99_seconds{job=~"seqsvr-.+"} > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The event loop of {{ $labels.instance }} is {{ $value | humanizeDuration }} late (p99)
+          description: At the length of the lease margin an AllocSvr asks for a fresh lease before it goes on.
+          runbook_url: docs/runbooks.md#seqsvreventlooplag
+
+  - name: seqsvr-load
+    rules:
+      - alert: SeqsvrAdvanceBlocking
+        expr: instance:seqsvr_alloc_advance_waits:ratio_rate5m > 0.001
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the calls of {{ $labels.instance }} wait for a raise of max_seq'
+          description: The early sign of trouble. Windows end before the next raise is committed.
+          runbook_url: docs/runbooks.md#seqsvradvanceblocking
+
+      - alert: SeqsvrStableTrails
+        expr: avg_over_time(seqsvr_alloc_stable_lag_seconds[5m]) > 0.5 * seqsvr_alloc_write_timeout_seconds
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Readers of {{ $labels.instance }} trail by up to {{ $value | humanizeDuration }}
+          description: Writers keep reserving numbers that they settle late or never, so readers get new records late.
+          runbook_url: docs/runbooks.md#seqsvrstabletrails
+
+      - alert: SeqsvrLateWriters
+        expr: |
+          sum by (set) (rate(seqsvr_alloc_settles_total{outcome="late"}[5m]))
+            > 0.01 * sum by (set) (rate(seqsvr_alloc_settles_total[5m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 1 % of the writes in set '{{ $labels.set }}' exceed the write timeout
+          description: A late record must be stored again under a new number, or readers may miss it.
+          runbook_url: docs/runbooks.md#seqsvrstabletrails
+
+      - alert: SeqsvrAdvanceSlow
+        expr: instance:seqsvr_alloc_advance_duration_seconds:p99_rate5m > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Raises of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)
+          description: A raise is one round to the leading store and one synced write on a majority.
+          runbook_url: docs/runbooks.md#seqsvradvanceslow
+
+      - alert: SeqsvrFramesSlow
+        expr: instance:seqsvr_alloc_frame_duration_seconds:p999_rate5m > 0.0032
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: One frame of a thousand waits for {{ $value | humanizeDuration }} or longer in {{ $labels.instance }}
+          description: The goal is 3 ms. Calls wait for raises, for sections on the move, or for the processor.
+          runbook_url: docs/runbooks.md#seqsvrframesslow
+
+      - alert: SeqsvrStrictFails
+        expr: |
+          sum by (set, instance) (rate(seqsvr_alloc_strict_calls_total{result="failed"}[5m]))
+            > 0.01 * sum by (set, instance) (rate(seqsvr_alloc_strict_calls_total[5m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 1 % of the STRICT calls of {{ $labels.instance }} fail
+          description: Their rounds with the stores are not answered.
+          runbook_url: docs/runbooks.md#seqsvrstrictfails
+
+      - alert: SeqsvrCallsFail
+        expr: |
+          sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+", grpc_code=~"Unknown|Internal|DataLoss|DeadlineExceeded"}[5m]))
+            > 0.01 * sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+"}[5m]))
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 1 % of the calls that {{ $labels.instance }} handles fail
+          description: Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+          runbook_url: docs/runbooks.md#seqsvrcallsfail
+
+      - alert: SeqsvrCallsFailWidely
+        expr: |
+          sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+", grpc_code=~"Unknown|Internal|DataLoss|DeadlineExceeded"}[5m]))
+            > 0.05 * sum by (set, instance) (rate(grpc_server_handled_total{job=~"seqsvr-.+"}[5m]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: More than 5 % of the calls that {{ $labels.instance }} handles fail
+          description: Unknown, Internal, DataLoss or DeadlineExceeded. A redirect to another owner or leader is none of these.
+          runbook_url: docs/runbooks.md#seqsvrcallsfail
+
+      - alert: SeqsvrCallsRefused
+        expr: |
+          sum by (set, instance) (rate(seqsvr_connections_refused_total{reason="too_many"}[5m]))
+            + sum by (set, instance) (rate(seqsvr_calls_refused_total[5m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} refuses calls or connections'
+          description: Callers exceed a limit, lack a permission, or start calls that they never finish.
+          runbook_url: docs/runbooks.md#seqsvrcallsrefused
+
+      - alert: SeqsvrOpenFiles
+        expr: process_open_fds{job=~"seqsvr-.+"} > 0.8 * process_max_fds{job=~"seqsvr-.+"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value }} files open, more than 80 % of its limit'
+          description: At the limit it accepts no connection, and a store cannot open its data.
+          runbook_url: docs/runbooks.md#seqsvropenfiles
+
+      - alert: SeqsvrCertificateExpiry
+        expr: seqsvr_certificate_left_seconds{certificate!~"caller:.+"} < 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Certificate '{{ $labels.certificate }}' of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          description: Once it expires, new connections fail and open ones are closed.
+          runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
+
+      - alert: SeqsvrCallerCertificateExpiry
+        expr: max by (set, certificate) (seqsvr_certificate_left_seconds{certificate=~"caller:.+"}) < 14 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Certificate '{{ $labels.certificate }}' expires in {{ $value | humanizeDuration }}
+          description: That caller is then locked out. If it is Prometheus, every node will appear to be down.
+          runbook_url: docs/runbooks.md#seqsvrcertificateexpiry
+
+      - alert: SeqsvrEventLoopFull
+        expr: rate(seqsvr_eventloop_active_seconds_total[5m]) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The one core of {{ $labels.instance }} is {{ $value | humanizePercentage }} in use
+          description: Any further load makes calls wait.
+          runbook_url: docs/runbooks.md#seqsvreventloopfull
+
+      - alert: SeqsvrHttpFails
+        expr: |
+          sum by (set, instance) (rate(seqsvr_http_requests_total{result="5xx"}[5m]))
+            > 0.05 * sum by (set, instance) (rate(seqsvr_http_requests_total[5m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 5 % of the HTTP requests of {{ $labels.instance }} fail
+          description: Their calls to the owners of the uids are not answered in time.
+          runbook_url: docs/runbooks.md#seqsvrhttpfails
+
+  - name: seqsvr-backups
+    rules:
+      # Each store knows what it sent itself, and forgets it when it restarts: hence all of them, over a day.
+      - alert: SeqsvrBackupTooOld
+        expr: time() - (max by (set) (max_over_time(seqsvr_store_backup_timestamp_seconds[1d])) > 0) > 7200
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The newest backup of set '{{ $labels.set }}' is {{ $value | humanizeDuration }} old
+          description: Twice as old as the schedule of OPERATIONS.md makes it. Change the number with the schedule.
+          runbook_url: docs/runbooks.md#seqsvrbackuptooold
+
+      - alert: SeqsvrBackupMissing
+        expr: max by (set) (max_over_time(seqsvr_store_backup_timestamp_seconds[1d])) == 0
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: No store of set '{{ $labels.set }}' has sent a backup for a day, or since it started
+          description: Without a backup, the set cannot be restored if its disks are lost.
+          runbook_url: docs/runbooks.md#seqsvrbackuptooold
+
+      # From the file that `seqctl snapshot schedule --metrics-file` writes for a node exporter.
+      - alert: SeqsvrBackupFails
+        expr: increase(seqsvr_backup_failures_total[1h]) > 3
+        for: 0m
+        labels: { severity: info }
+        annotations:
+          summary: Backups on {{ $labels.instance }} failed {{ $value | humanize }} times in an hour
+          description: The last good one stays. Each try that fails is made again within a minute.
+          runbook_url: docs/runbooks.md#seqsvrbackuptooold
