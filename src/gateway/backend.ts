@@ -54,12 +54,20 @@ export type Answer<Type extends OperationType> = {
 
 /** Serves a checked operation in this process if it owns the counter, and forwards it otherwise. Never throws. Only an advance may have `requestedBy`. */
 export function serve<Type extends OperationType>(
-  { local, client }: Backend,
+  backend: Backend,
   operation: OperationOf<Type, Target>,
   options: AdvanceOptions,
 ): Answer<Type> | Promise<Answer<Type>> {
-  const result = options.strict === true ? undefined : local?.tryServe(operation);
-  return (result as Answer<Type> | undefined) ?? forward(client, operation, options);
+  return serveLocally(backend, operation, options.strict === true) ?? forward(backend.client, operation, options);
+}
+
+/** The first step of serve(). Returns `undefined` if the operation must be forwarded. */
+export function serveLocally<Type extends OperationType>(
+  { local }: Backend,
+  operation: OperationOf<Type, Target>,
+  isStrict: boolean,
+): Answer<Type> | undefined {
+  return isStrict ? undefined : (local?.tryServe(operation) as Answer<Type> | undefined);
 }
 
 /**
@@ -84,9 +92,9 @@ export function serveMany<Type extends ManyType>(
 export function forward<Type extends OperationType>(
   client: SeqClient,
   operation: OperationOf<Type, Target>,
-  options: CallOptions,
+  options: AdvanceOptions,
 ): Promise<Answer<Type>>;
-export async function forward(client: SeqClient, operation: Operation<Target>, options: CallOptions): Promise<Answer<OperationType>> {
+export async function forward(client: SeqClient, operation: Operation<Target>, options: AdvanceOptions): Promise<Answer<OperationType>> {
   const counter = counterOf(client, operation.counter);
   switch (operation.type) {
     case 'next':

@@ -1,4 +1,4 @@
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
 import { SeqError } from '../base/errors.js';
@@ -18,16 +18,15 @@ const FAULTS_PER_DISCARDED_REQUEST = 1 / 32;
 /** The retry delay suggested for a long poll that found no room. */
 const LONG_POLL_RETRY_AFTER_MS = 1_000;
 
-/** The requests of a connection share one signal, because an AbortController is costly. */
+/** The requests of a connection share one signal, which is created on demand because an AbortController is costly. */
 const DISCONNECTS = new WeakMap<Socket, AbortController>();
 
 /** Tracks and limits the requests of the gateway's connections. */
 export class Connections {
   readonly #limits: GatewayLimits;
   readonly #listener: Pick<Listener, 'penalize' | 'expel'>;
-  readonly #requestsBySocket = new Map<Socket, Set<HttpRequest>>();
-  /** The requests that have passed start(). */
-  readonly #started = new Set<HttpRequest>();
+  /** The unfinished requests of each connection, at most `pipelineDepthMax`. */
+  readonly #requestsBySocket = new Map<Socket, HttpRequest[]>();
   /** The long polls that are waiting, with their callers. */
   readonly #parked = new Map<HttpRequest, string>();
   readonly #parkedCountByCaller = new Map<string, number>();
@@ -35,6 +34,8 @@ export class Connections {
   readonly #offenders = new WeakMap<Socket, PeerAddress>();
   readonly #bodies: BodyBudget<HttpRequest>;
   #inFlightCount = 0;
+  /** The requests in flight that have passed start(). */
+  #startedCount = 0;
 
   constructor(limits: GatewayLimits, clock: Clock, listener: Pick<Listener, 'penalize' | 'expel'>) {
     this.#limits = limits;
@@ -46,8 +47,8 @@ export class Connections {
   get underWay(): UnderWay {
     return {
       requests: this.#inFlightCount,
-      startedRequests: this.#started.size,
-      requestsOfConnections: [...this.#requestsBySocket.values()].reduce((sum, requests) => sum + requests.size, 0),
+      startedRequests: this.#startedCount,
+      requestsOfConnections: [...this.#requestsBySocket.values()].reduce((sum, requests) => sum + requests.length, 0),
       longPolls: this.#parked.size,
       callersWithLongPolls: this.#parkedCountByCaller.size,
       bodyBytes: this.#bodies.heldBytes,
@@ -57,11 +58,11 @@ export class Connections {
 
   /** Starts tracking a new connection. */
   register(socket: Socket): void {
-    const requests = new Set<HttpRequest>();
+    const requests: HttpRequest[] = [];
     this.#requestsBySocket.set(socket, requests);
     socket.once('close', () => {
       this.#requestsBySocket.delete(socket);
-      for (const httpRequest of requests) {
+      for (const httpRequest of requests.slice()) {
         httpRequest.abort();
         this.#end(httpRequest, requests);
       }
@@ -76,14 +77,14 @@ export class Connections {
     const { socket } = httpRequest;
     const pipeline = this.#requestsBySocket.get(socket);
     if (pipeline === undefined) return void socket.destroy();
-    if (pipeline.size >= this.#limits.pipelineDepthMax) {
+    if (pipeline.length >= this.#limits.pipelineDepthMax) {
       this.#offenders.set(socket, peerOf(socket));
       this.#listener.expel(socket);
       return undefined;
     }
     // Every connection may queue one request, so that a burst from thousands of clients is served.
-    const mayQueue = pipeline.size === 0 || this.#inFlightCount < this.#limits.inFlightMax;
-    pipeline.add(httpRequest);
+    const mayQueue = pipeline.length === 0 || this.#inFlightCount < this.#limits.inFlightMax;
+    pipeline.push(httpRequest);
     this.#inFlightCount += 1;
     httpRequest.onEnd(() => this.#end(httpRequest, pipeline));
     return mayQueue;
@@ -91,15 +92,16 @@ export class Connections {
 
   /** Returns whether a queued request may be processed now. If not, the gateway is overloaded. */
   start(httpRequest: HttpRequest): boolean {
-    if (this.#started.size >= this.#limits.inFlightMax) return false;
+    if (this.#startedCount >= this.#limits.inFlightMax) return false;
     // The client may have disconnected while the request was queued.
-    if (this.#requestsBySocket.get(httpRequest.socket)?.has(httpRequest) === true) this.#started.add(httpRequest);
+    httpRequest.isStarted = this.#requestsBySocket.get(httpRequest.socket)?.includes(httpRequest) === true;
+    if (httpRequest.isStarted) this.#startedCount += 1;
     return true;
   }
 
   /** Waits for room to process a body that was read. Resolves to false after `timeoutMs`, or if the client has disconnected. */
   admitBody(httpRequest: HttpRequest, body: { readonly sizeBytes: number; readonly timeoutMs: number }): Promise<boolean> {
-    return this.#started.has(httpRequest) ? this.#bodies.acquire(httpRequest, body) : Promise.resolve(false);
+    return httpRequest.isStarted ? this.#bodies.acquire(httpRequest, body) : Promise.resolve(false);
   }
 
   /**
@@ -107,7 +109,7 @@ export class Connections {
    * room from other requests. Throws RESOURCE_EXHAUSTED at a limit, and ABORTED if the client has disconnected.
    */
   park(httpRequest: HttpRequest, caller: string): void {
-    if (!this.#started.has(httpRequest)) throw new SeqError('ABORTED', 'the client disconnected', { definite: true });
+    if (!httpRequest.isStarted) throw new SeqError('ABORTED', 'the client disconnected', { definite: true });
     const { longPollsMax, longPollsPerCallerMax } = this.#limits;
     const count = this.#parkedCountByCaller.get(caller) ?? 0;
     if (this.#parked.size >= longPollsMax || count >= longPollsPerCallerMax) {
@@ -127,14 +129,14 @@ export class Connections {
 
   /** Whether a response is being sent on the connection, in which case nothing else may be written to it. */
   isAnswering(socket: Socket): boolean {
-    return [...(this.#requestsBySocket.get(socket) ?? [])].some((httpRequest) => httpRequest.isAnswered);
+    return (this.#requestsBySocket.get(socket) ?? []).some((httpRequest) => httpRequest.isAnswered);
   }
 
   /** Closes the connections whose clients do not read their responses, and returns their number. */
   closeUnread(): number {
     let count = 0;
     for (const [socket, requests] of this.#requestsBySocket) {
-      const late = [...requests].filter((httpRequest) => httpRequest.isLate(this.#limits.lateChecksMax));
+      const late = requests.filter((httpRequest) => httpRequest.isLate(this.#limits.lateChecksMax));
       if (late.length === 0) continue;
       count += 1;
       socket.destroy();
@@ -143,15 +145,18 @@ export class Connections {
   }
 
   /** Releases a request. Idempotent, because both the response and the socket report its end. */
-  #end(httpRequest: HttpRequest, pipeline: Set<HttpRequest>): void {
-    if (!pipeline.delete(httpRequest)) return;
+  #end(httpRequest: HttpRequest, pipeline: HttpRequest[]): void {
+    const at = pipeline.indexOf(httpRequest);
+    if (at < 0) return;
+    pipeline.splice(at, 1);
     const caller = this.#parked.get(httpRequest);
     if (caller === undefined) this.#leaveInFlight(httpRequest);
     else this.#unpark(httpRequest, caller);
   }
 
   #leaveInFlight(httpRequest: HttpRequest): void {
-    this.#started.delete(httpRequest);
+    if (httpRequest.isStarted) this.#startedCount -= 1;
+    httpRequest.isStarted = false;
     this.#inFlightCount -= 1;
     this.#bodies.release(httpRequest);
   }
@@ -169,6 +174,8 @@ export class HttpRequest {
   readonly request: IncomingMessage;
   readonly startedMs: number;
   readonly socket: Socket;
+  /** Whether Connections counts the request as started. */
+  isStarted = false;
   readonly #response: ServerResponse;
   #lateCheckCount = 0;
   #isAnswered = false;
@@ -206,20 +213,20 @@ export class HttpRequest {
     const text = body instanceof PreparedJson ? body.text : jsonText(body);
     // An unread body would block the next request.
     const isClosing = isLast || (hasBody(this.request) && !this.request.complete);
-    this.#response.writeHead(status, {
+    const head: OutgoingHttpHeaders = {
       'content-type': 'application/json; charset=utf-8',
       'content-length': Buffer.byteLength(text),
       'cache-control': 'no-store',
       'x-content-type-options': 'nosniff',
       ...headers,
-      ...(isClosing ? { connection: 'close' } : {}),
-    });
-    this.#response.end(text);
+    };
+    if (isClosing) head.connection = 'close';
+    this.#response.writeHead(status, head).end(text);
   }
 
   /** Calls `handle` once the response has been sent or can no longer be sent. */
   onEnd(handle: () => void): void {
-    this.#response.once('close', handle);
+    this.#response.on('close', handle);
   }
 
   /** Called when the connection has closed. */

@@ -4,7 +4,7 @@ import type { Target } from '../client/routing/table.js';
 import { checked, type Cost, costOf, MANY_TYPES, type ManyType, type OperationOf, OPERATIONS, type OperationType } from '../model/operation.js';
 import { routeRowsOf } from '../model/routing.js';
 import { versionToWire } from '../rpc/codec/model.js';
-import { type Answer, type Backend, serve, serveMany } from './backend.js';
+import { type Answer, type Backend, forward, serveLocally, serveMany } from './backend.js';
 import * as fields from './fields.js';
 import { COUNT_SCHEMA, type Field, type Fields, type JsonSchema, NO_FIELDS, objectSchema, readFields, SEQ_SCHEMA, type ValuesOf } from './fields.js';
 import { errorBody } from './response.js';
@@ -232,14 +232,16 @@ function operationEndpoint<Type extends OperationType>(type: Type, kind: 'uid' |
       // The type of `spec.fields` guarantees that the values include the arguments of this operation.
       const operation = checked<Type, Target>(Object.assign(values, { type, counter: name }) as OperationOf<Type, Target>);
       call.charge(costOf(operation));
-      const [backend, options] = [call.backend(), optionsOf(strict as boolean | undefined, call)];
-      const answer = await polled(call, { options, waitMs }, (others, ms) =>
-        serve<Type>(
-          backend,
-          waitMs === undefined ? operation : { ...operation, waitMs: ms },
-          type === 'advance' ? { ...others, requestedBy: call.caller } : others,
-        ),
-      );
+      const backend = call.backend();
+      const answer =
+        serveLocally(backend, operation, strict === true) ??
+        (await polled(call, { options: optionsOf(strict as boolean | undefined, call), waitMs }, (others, ms) =>
+          forward<Type>(
+            backend.client,
+            waitMs === undefined ? operation : { ...operation, waitMs: ms },
+            type === 'advance' ? { ...others, requestedBy: call.caller } : others,
+          ),
+        ));
       return Object.assign(named(name), spec.bodyOf(answer, operation));
     },
   });
@@ -315,7 +317,7 @@ export interface GatewayCall {
   readonly caller: string;
   /** Charges the caller's quota. Throws RESOURCE_EXHAUSTED, or UNAVAILABLE while the node starts. */
   readonly charge: (cost: Cost) => void;
-  /** Returns the remaining time and the request's abort signal. Throws TIMEOUT if no time remains. */
+  /** Returns the remaining time and the request's abort signal. */
   readonly limits: () => { readonly timeoutMs: number; readonly signal: AbortSignal };
   /**
    * Runs `wait` under the limits for long polls, and rejects with RESOURCE_EXHAUSTED at one of them. Resolves to
@@ -363,8 +365,8 @@ export interface Endpoint extends EndpointInfo {
   readonly queryFields: Fields;
   /** `undefined` if the endpoint accepts no body. */
   readonly bodyFields: Fields | undefined;
-  /** Rejects with a SeqError. */
-  readonly answer: (raw: RawRequest, call: GatewayCall) => Promise<object>;
+  /** Throws or rejects with a SeqError. */
+  readonly answer: (raw: RawRequest, call: GatewayCall) => object | Promise<object>;
 }
 
 /** The definition of an endpoint. `run` receives the parsed values of its fields. */
@@ -382,12 +384,12 @@ export function endpoint<Path extends Fields, Query extends Fields, Body extends
   return {
     ...rest,
     bodyFields: spec.bodyFields,
-    answer: async (raw, call) => {
+    answer: (raw, call) => {
       const values = {};
       readFields(spec.pathFields, raw.path, 'the path', values);
       readFields(spec.queryFields, raw.query, 'the query', values);
       readFields(spec.bodyFields ?? NO_FIELDS, raw.body, 'the body', values);
-      return await run(values as Parameters<typeof run>[0], call);
+      return run(values as Parameters<typeof run>[0], call);
     },
   };
 }

@@ -60,7 +60,7 @@ export function readHead(request: Request, endpoint: Endpoint, limits: GatewayLi
 /** Throws an HttpError with 404, or with 405 and the allowed methods. */
 function findEndpoint(method: string, path: string): MatchedEndpoint {
   // Some clients percent-encode colons. Nothing else in our paths needs decoding.
-  const plain = path.replaceAll(/%3a/gi, ':');
+  const plain = path.includes('%') ? path.replaceAll(/%3a/gi, ':') : path;
   for (const { endpoint, pattern } of PATTERNS) {
     const match = endpoint.method === method ? pattern.exec(plain) : null;
     if (match !== null) return { endpoint, path: match.groups ?? {} };
@@ -146,10 +146,10 @@ export function parseBody(bytes: Uint8Array, headers: IncomingHttpHeaders): RawR
  * Reads the body, calling `sendContinue` first. Rejects with an HttpError if the body is too large, and with ABORTED
  * if the client disconnects.
  */
-export async function readBody(request: IncomingMessage, bytesMax: number, sendContinue: () => void): Promise<Buffer> {
-  if (!hasBody(request)) return NO_BYTES;
+export function readBody(request: IncomingMessage, bytesMax: number, sendContinue: () => void): Promise<Buffer> {
+  if (!hasBody(request)) return Promise.resolve(NO_BYTES);
   const tooLong = (): HttpError => httpError(413, `the body must be at most ${bytesMax} bytes`);
-  if (Number(request.headers['content-length'] ?? 0) > bytesMax) throw tooLong();
+  if (Number(request.headers['content-length'] ?? 0) > bytesMax) return Promise.reject(tooLong());
   sendContinue();
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = [];
@@ -172,7 +172,7 @@ export async function readBody(request: IncomingMessage, bytesMax: number, sendC
     request
       .on('data', onData)
       .on('close', onClose)
-      .on('end', () => resolve(Buffer.concat(chunks)));
+      .on('end', () => resolve(chunks.length > 1 ? Buffer.concat(chunks) : (chunks[0] ?? NO_BYTES)));
   });
 }
 

@@ -177,14 +177,15 @@ export class HttpGateway implements Gateway {
     const quotaKey = this.#authorize(endpoint, request);
     const { query, timeoutMs } = readHead(request, endpoint, this.#limits);
     const body = parseBody(await this.#readBody(httpRequest, timeoutMs), request.headers);
-    return endpoint.answer(
+    const leftMs = endpoint.isCall ? this.#leftMsOf(httpRequest, timeoutMs) : timeoutMs;
+    return await endpoint.answer(
       { path, query, body },
       {
         backend: () => this.#requireBackend(),
         requireReady: () => this.#requireReady(),
         caller: quotaKey,
         charge: (cost) => this.#requireBackend().charge(quotaKey, cost),
-        limits: () => this.#limitsOf(httpRequest, timeoutMs),
+        limits: () => ({ timeoutMs: leftMs, signal: httpRequest.signal }),
         longPoll: (wait) => this.#longPoll(httpRequest, quotaKey, wait),
       },
     );
@@ -194,7 +195,7 @@ export class HttpGateway implements Gateway {
   async #readBody(httpRequest: HttpRequest, totalMs: number): Promise<Buffer> {
     const bytes = await readBody(httpRequest.request, this.#limits.bodyBytesMax, () => httpRequest.sendContinue());
     if (bytes.length === 0) return bytes;
-    const { timeoutMs } = this.#limitsOf(httpRequest, totalMs);
+    const timeoutMs = this.#leftMsOf(httpRequest, totalMs);
     if (await this.#connections.admitBody(httpRequest, { sizeBytes: bytes.length, timeoutMs })) return bytes;
     throw httpRequest.signal.aborted ? new SeqError('ABORTED', 'the client disconnected', { definite: true }) : overloadedError();
   }
@@ -223,9 +224,10 @@ export class HttpGateway implements Gateway {
     return quotaKeyFor(principal, socket.remoteAddress ?? '');
   }
 
-  #limitsOf({ signal, startedMs }: HttpRequest, totalMs: number): { readonly timeoutMs: number; readonly signal: AbortSignal } {
+  /** Throws TIMEOUT if no time is left. */
+  #leftMsOf({ startedMs }: HttpRequest, totalMs: number): number {
     const timeoutMs = Math.ceil(totalMs - (this.#clock.nowMs() - startedMs));
-    if (timeoutMs >= 1) return { timeoutMs, signal };
+    if (timeoutMs >= 1) return timeoutMs;
     throw new SeqError('TIMEOUT', `the request took longer to arrive than the ${totalMs}ms timeout`, { definite: true });
   }
 

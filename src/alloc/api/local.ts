@@ -54,7 +54,8 @@ export class LocalOwner {
     const counter = node.locate(isKey ? Buffer.from(name) : name, table.version);
     if (node.routing.ownerOf(counter.section).alloc?.id !== node.id) return undefined;
     const id = 'id' in operation ? Buffer.from(operation.id).toString('latin1') : undefined;
-    const result = this.#execute({ ...operation, counter, id } as LocatedOperation, now);
+    // V8 takes a slow path for a spread that is followed by a new property.
+    const result = this.#execute(Object.assign({}, operation, { counter, id }) as LocatedOperation, now);
     if (result === undefined) return undefined;
     stats.opCount += 1;
     stats.answeredCount += 1;

@@ -72,7 +72,7 @@ class Http1Connection implements Served {
     }
     this.#onRequest();
     this.#openCount += 1;
-    response.once('close', () => {
+    response.on('close', () => {
       this.#openCount -= 1;
       this.#closeIfDrained();
     });
