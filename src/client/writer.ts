@@ -79,6 +79,13 @@ interface Claim {
   mayBeHeld: boolean;
 }
 
+/** The counters of one write. */
+interface Claims<Seqs> {
+  readonly claims: Claim[];
+  /** Returns their numbers in the form that the caller expects. */
+  readonly seqsOf: (claims: readonly Claim[]) => Seqs;
+}
+
 /** One attempt to store the records of a write. Its counters share an id. No other writer knows it, so it may be cancelled. */
 interface Round {
   readonly id: string;
@@ -107,26 +114,20 @@ export class Writer {
     return { recordsBeingStored: this.#storingCount, countersBeingWritten: this.#busyCount };
   }
 
-  async write(target: Target, store: StoreRecord, options: UidCallOptions | undefined): Promise<bigint> {
-    checkFunction(store, 'store');
-    const claim = claimOf(target);
-    await this.#run([claim], (signal) => store(claim.seq ?? 0n, signal), options);
-    return claim.seq ?? 0n;
+  write(target: Target, store: StoreRecord, options: UidCallOptions | undefined): Promise<bigint> {
+    return this.#run({ claims: [claimOf(target)], seqsOf: firstSeqOf }, store, options);
   }
 
   async writeMany(targets: readonly Target[], store: StoreRecords, options: CallOptions): Promise<bigint[]> {
-    checkFunction(store, 'store');
-    const { claims, seqs } = this.#admit(targets);
-    await this.#run(claims, (signal) => store(seqs(), signal), options);
-    return seqs();
+    return this.#run(this.#admit(targets), store, options);
   }
 
   async reserveMany(targets: readonly Target[], options: CallOptions): Promise<Reservations> {
-    const { claims, seqs } = this.#admit(targets);
+    const { claims, seqsOf } = this.#admit(targets);
     this.#busyCount += claims.length;
     try {
       const { id, askedAt } = await this.#beginRound(claims, options);
-      return { id, seqs: seqs(), lastsMs: Math.max(0, Math.floor(leastMsOf(claims) - longestMs(askedAt, this.#options.clock.now()))) };
+      return { id, seqs: seqsOf(claims), lastsMs: Math.max(0, Math.floor(leastMsOf(claims) - longestMs(askedAt, this.#options.clock.now()))) };
     } finally {
       this.#leave(claims.length);
     }
@@ -162,18 +163,23 @@ export class Writer {
     const cancelTimer = this.#options.clock.after(CLOSE_GRACE_MS, this.#onIdle);
   }
 
-  /** Returns a claim for each distinct counter, and a function that lists their numbers in the order of `targets`. */
-  #admit(targets: readonly Target[]): { readonly claims: Claim[]; readonly seqs: () => bigint[] } {
+  /** Returns a claim for each distinct counter. Their numbers are listed in the order of `targets`. */
+  #admit(targets: readonly Target[]): Claims<bigint[]> {
     // Counters are merged by uid or key, never by slot: only the owner's hash decides which keys share one.
     const claims = new Map(targets.map((target) => [target, claimOf(target)]));
     // The client's limit of calls must neither admit half of the reserves nor refuse the settles.
     if (this.#busyCount + claims.size > SET_CALLS_IN_FLIGHT_MAX)
       throw busyError(`a client writes at most ${SET_CALLS_IN_FLIGHT_MAX} counters at once, and this one is writing ${this.#busyCount}`);
-    return { claims: [...claims.values()], seqs: () => targets.map((target) => claims.get(target)?.seq ?? 0n) };
+    return { claims: [...claims.values()], seqsOf: () => targets.map((target) => claims.get(target)?.seq ?? 0n) };
   }
 
-  /** Resolves once a record is in time under the number of each claim. `store` reads the numbers from the claims. */
-  async #run(claims: readonly Claim[], store: (signal: AbortSignal) => unknown, options: UidCallOptions | undefined): Promise<void> {
+  /** Resolves once a record is in time under the number of each claim. */
+  async #run<Seqs>(
+    { claims, seqsOf }: Claims<Seqs>,
+    store: (seqs: Seqs, signal: AbortSignal) => unknown,
+    options: UidCallOptions | undefined,
+  ): Promise<Seqs> {
+    checkFunction(store, 'store');
     let late = claims;
     this.#busyCount += claims.length;
     try {
@@ -183,7 +189,7 @@ export class Writer {
         const round = await (isCommitted ? beginning.catch((error: unknown) => Promise.reject(lateRecordError(late, error))) : beginning);
         const deadline = this.#beginStoring(round.askedAt.monoMs + leastMsOf(late), options?.signal);
         try {
-          await store(deadline.signal);
+          await store(seqsOf(claims), deadline.signal);
         } catch (error) {
           // Any other error leaves the reservations open, because the records may still be committed.
           if (!RolledBack.is(error)) throw error;
@@ -193,8 +199,15 @@ export class Writer {
           this.#storingCount -= 1;
           deadline.leave();
         }
-        late = await this.#settleAll(round, options);
-        if (late.length === 0) return;
+        const tookMs = longestMs(round.askedAt, this.#options.clock.now());
+        const verdicts = this.#settleAll(round, options);
+        late = [];
+        // An iterator would be allocated anew for each await.
+        for (let at = 0; at < verdicts.length; at++) {
+          const claim = round.claims[at] as Claim;
+          if (!isInTime(claim, await verdicts[at], tookMs)) late.push(claim);
+        }
+        if (late.length === 0) return seqsOf(claims);
       }
     } finally {
       this.#leave(claims.length);
@@ -263,18 +276,10 @@ export class Writer {
     return this.#newestDeadline;
   }
 
-  /** Returns the claims whose records were late. The caller's signal is ignored, because the records are committed. */
-  async #settleAll({ id, askedAt, claims }: Round, options: CallOptions | undefined): Promise<Claim[]> {
-    const tookMs = longestMs(askedAt, this.#options.clock.now());
+  /** Returns the verdict on each claim. The caller's signal is ignored, because the records are committed. */
+  #settleAll({ id, claims }: Round, options: CallOptions | undefined): Promise<SettleOutcome>[] {
     const others = options?.signal === undefined ? options : { ...optional('timeoutMs', options.timeoutMs), ...optional('strict', options.strict) };
-    const verdicts = claims.map(({ target, seq, mayBeHeld }) => (mayBeHeld ? this.#end(target, settleOp({ id, seq }), others) : 'unknown'));
-    const late: Claim[] = [];
-    for (const [at, claim] of claims.entries()) {
-      const outcome = await verdicts[at];
-      const isInTime = outcome === 'unknown' ? tookMs < claim.lastsMs : outcome === 'inTime';
-      if (!isInTime) late.push(claim);
-    }
-    return late;
+    return claims.map(({ target, seq, mayBeHeld }) => (mayBeHeld ? this.#end(target, settleOp({ id, seq }), others) : Promise.resolve('unknown')));
   }
 
   /** Frees the numbers of a round, also those whose reserve is unanswered. Nothing may be stored under them afterwards. */
@@ -324,6 +329,15 @@ export class Writer {
 
 function claimOf(target: Target): Claim {
   return { target, seq: undefined, lastsMs: 0, mayBeHeld: true };
+}
+
+function firstSeqOf(claims: readonly Claim[]): bigint {
+  return claims[0]?.seq ?? 0n;
+}
+
+/** The owner's verdict decides. The writer's own clock counts only if no owner knows the reservation. */
+function isInTime(claim: Claim, outcome: SettleOutcome | undefined, tookMs: number): boolean {
+  return outcome === 'unknown' ? tookMs < claim.lastsMs : outcome === 'inTime';
 }
 
 function leastMsOf(claims: readonly Claim[]): number {

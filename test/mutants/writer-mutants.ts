@@ -33,8 +33,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-trusts-one-clock', {
     rule: 'a writer is late as soon as any of its clocks says so',
     file: 'client/writer.ts',
-    from: 'tookMs = longestMs(askedAt, this.#options.clock.now())',
-    to: 'tookMs = this.#options.clock.nowMs() - askedAt.monoMs',
+    from: 'tookMs = longestMs(round.askedAt, this.#options.clock.now())',
+    to: 'tookMs = this.#options.clock.nowMs() - round.askedAt.monoMs',
     test: ['client/counter.test.ts', 'is late if the machine was suspended'],
   }),
   mutant('client-write-returns-an-unstored-number', {
@@ -90,8 +90,8 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
   mutant('client-write-cancels-on-abort', {
     rule: 'once store has begun, only the application cancels',
     file: 'client/writer.ts',
-    from: 'await store(deadline.signal);',
-    to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); await store(deadline.signal);",
+    from: 'await store(seqsOf(claims), deadline.signal);',
+    to: "deadline.signal.addEventListener('abort', () => void this.#cancel(round)); await store(seqsOf(claims), deadline.signal);",
     test: ['client/writer.test.ts', 'keeps the number while store runs'],
     isForSim: true,
   }),

@@ -28,8 +28,7 @@ const NO_FAILURES = Object.fromEntries(Object.keys(ERRORS).map((code) => [code, 
 
 // The working columns of the frame that is being served. All servers share them, which is safe because serving and
 // encoding are synchronous. V8 compiles the address and length of a module's constant into the code that uses it.
-const UIDS = new ColumnBuffer({ width: 8, lengthMax: OPS_PER_FRAME_MAX });
-const UID_WORDS = UIDS.words;
+const UID_WORDS = new Uint32Array(2 * OPS_PER_FRAME_MAX);
 /** Negative for an operation that has no section. */
 const SECTIONS = new Int32Array(OPS_PER_FRAME_MAX);
 const SLOTS = new Int32Array(OPS_PER_FRAME_MAX);
@@ -131,7 +130,7 @@ export class FrameServer {
 
   #locateUids({ opCount, uids }: OpsFrame, grid: NumericGeometry, from: number): void {
     const { uidsPerSection } = grid;
-    UIDS.load(uids);
+    uids.copyTo(UID_WORDS);
     for (let index = from; index < opCount; index++) {
       const offset = offsetIn(grid, UID_WORDS[2 * index] ?? 0, UID_WORDS[2 * index + 1] ?? 0);
       const section = Math.floor(offset / uidsPerSection);
@@ -144,7 +143,7 @@ export class FrameServer {
   #locateKeys(keys: TextColumn, from: number): void {
     const { table } = this.#node.routing;
     const keySlots = table && servedKeySlotsOf(table);
-    SECTIONS.fill(-1, from, keys.ends.length);
+    for (let index = from; index < keys.ends.length; index++) SECTIONS[index] = -1;
     if (table === undefined || keySlots === undefined) return;
     const firstSection = sectionCountOf(table.geometry);
     const end = firstInvalidKey(keys, from);

@@ -4,7 +4,7 @@ import { highOf, isAbove, lowOf } from '../../base/uint64.js';
 import { KEY_BYTES_MAX } from '../../model/keys.js';
 import { RESERVATION_ID_BYTES_MAX } from '../../model/operation.js';
 import { OP_KIND, type OpsReply, RESULT_KIND } from '../../rpc/codec/exchange.js';
-import { ColumnBuffer, type TextColumnBuffer } from '../../rpc/codec/protobuf.js';
+import type { ColumnBuffer, TextColumnBuffer } from '../../rpc/codec/protobuf.js';
 import { OPS_PER_FRAME_MAX, TEXT_BYTES_PER_FRAME_MAX } from '../../rpc/limits.js';
 import { protocolError } from '../errors.js';
 import type { CallTerms } from '../options.js';
@@ -188,8 +188,8 @@ export class SentFrame {
   /** An entry is `undefined` once its operation is settled. */
   #waiters: (Waiter | undefined)[] = [];
   #requests = newRequests(INITIAL_CAPACITY);
-  /** The numbers of the reply that is being settled. */
-  #seqs = new ColumnBuffer({ width: 8, lengthMax: INITIAL_CAPACITY });
+  /** The numbers of the reply that is being settled, in two words each. */
+  #seqs = new Uint32Array(2 * INITIAL_CAPACITY);
 
   constructor(hasKeys: boolean) {
     this.hasKeys = hasKeys;
@@ -261,8 +261,8 @@ export class SentFrame {
       columns.floors.put(this.floorCount, floors[at] ?? 0, floors[at + 1] ?? 0);
       columns.floorIndexes.put(this.floorCount++, at >> 1);
     }
-    columns.uids.words.set(uids.subarray(0, 2 * opCount));
-    if (this.hasCounts) columns.counts.words.set(counts.subarray(0, opCount));
+    if (!this.hasKeys) for (let at = 0; at < 2 * opCount; at++) columns.uids.words[at] = uids[at] ?? 0;
+    if (this.hasCounts) for (let at = 0; at < opCount; at++) columns.counts.words[at] = counts[at] ?? 0;
   }
 
   /** Writes the keys and intents of the operations [from, to). Returns the end of those that fitted. */
@@ -307,8 +307,8 @@ export class SentFrame {
     if (isAcknowledgement) return;
     if (opCount === 0) throw protocolError('an empty reply to a frame that already had a reply');
     if (places === undefined && opCount !== this.opCount) throw protocolError(`${opCount} answers for a frame of ${this.opCount}`);
-    if (2 * opCount > this.#seqs.words.length) this.#seqs = new ColumnBuffer({ width: 8, lengthMax: 2 * opCount });
-    this.#seqs.load(reply.seqs);
+    if (2 * opCount > this.#seqs.length) this.#seqs = new Uint32Array(4 * opCount);
+    reply.seqs.copyTo(this.#seqs);
     ANSWER.returnedBefore = this.returnedBefore;
     ANSWER.key = undefined;
     ANSWER.detail = undefined;
@@ -326,7 +326,7 @@ export class SentFrame {
       hasKeys: this.hasKeys,
       uids,
       floors,
-      seqs: this.#seqs.words,
+      seqs: this.#seqs,
       reply,
       answerAt: (index) => this.#read(reply, index, index),
     };
@@ -336,7 +336,7 @@ export class SentFrame {
     const { opCount } = this;
     const waiters = this.#waiters;
     const { waiterIndexes } = this.#requests;
-    const seqs = this.#seqs.words;
+    const seqs = this.#seqs;
     this.#waiters = [];
     this.#pendingCount = 0;
     for (let index = 0; index < opCount; index++)
@@ -401,8 +401,8 @@ export class SentFrame {
   #read(reply: OpsReply, at: number, index: number): Answer {
     const { waiterIndexes, counts, uids, floors } = this.#requests;
     const count = counts[index] ?? 0;
-    const low = this.#seqs.words[2 * at] ?? 0;
-    const high = this.#seqs.words[2 * at + 1] ?? 0;
+    const low = this.#seqs[2 * at] ?? 0;
+    const high = this.#seqs[2 * at + 1] ?? 0;
     if (this.hasKeys) ANSWER.key = this.#waiters[index]?.key?.(waiterIndexes[index] ?? 0) ?? '';
     ANSWER.epoch = epochAt(reply, at);
     ANSWER.idLow = uids[2 * index] ?? 0;

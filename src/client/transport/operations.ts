@@ -52,7 +52,7 @@ export interface FrameOp<Value> {
   readonly count: number;
   readonly intent: Intent | undefined;
   /** Builds the result from a validated answer. Never throws. */
-  readonly read: (seq: bigint, isExact: boolean, detail: AnswerDetail | undefined) => Value;
+  readonly read: (this: FrameOp<Value>, seq: bigint, isExact: boolean, detail: AnswerDetail | undefined) => Value;
 }
 
 export const NEXT: FrameOp<bigint> = { method: 'next', count: 1, intent: undefined, read: (seq) => seq };
@@ -72,13 +72,15 @@ function readGrant(seq: bigint, _isExact: boolean, detail: AnswerDetail | undefi
 }
 
 export function settleOp({ id, seq: storedSeq, cancel }: Pick<Intent, 'id' | 'seq' | 'cancel'>): FrameOp<SettleOutcome> {
-  const read: FrameOp<SettleOutcome>['read'] = (seq, _isExact, detail) => {
-    // An owner of release 0.2.0 ignores the number. Its verdict may be on another one, which a retry has reserved.
-    if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
-    if (detail?.kind === RESULT_KIND.inTime) return 'inTime';
-    return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
-  };
-  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true, seq: storedSeq, cancel }, read };
+  return { method: 'current', count: 0, intent: { kind: OP_KIND.settle, id, mayBeKnown: true, seq: storedSeq, cancel }, read: readOutcome };
+}
+
+function readOutcome(this: FrameOp<SettleOutcome>, seq: bigint, _isExact: boolean, detail: AnswerDetail | undefined): SettleOutcome {
+  const storedSeq = this.intent?.seq;
+  // An owner of release 0.2.0 ignores the number. Its verdict may be on another one, which a retry has reserved.
+  if (storedSeq !== undefined && seq !== storedSeq) return 'unknown';
+  if (detail?.kind === RESULT_KIND.inTime) return 'inTime';
+  return detail?.kind === RESULT_KIND.late ? 'late' : 'unknown';
 }
 
 /** `terms` returns the write terms of the counter's set at the time of the answer. */

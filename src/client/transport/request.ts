@@ -10,6 +10,15 @@ import type { OperationStream } from './stream.js';
 
 const TWO_32 = 2 ** 32;
 
+type Resolve<Value> = (value: Value | Promise<Value>) => void;
+
+/** Set by keepResolve(), the executor that all requests share because a closure for each would slow every call. */
+let lastResolve: unknown;
+
+function keepResolve(resolve: unknown): void {
+  lastResolve = resolve;
+}
+
 /** The results of a `nextMany`, in input order. */
 export type Items = (Seq | SeqError)[];
 
@@ -33,7 +42,7 @@ export class SingleRequest<Value> implements Ops {
   readonly #idHigh: number;
   #listener: RequestListener | undefined;
   #abort: SharedAbort | undefined;
-  #resolve: ((value: Value | Promise<Value>) => void) | undefined;
+  #resolve: Resolve<Value> | undefined;
 
   /** Throws INVALID_ARGUMENT for a key unless the table has key slots, so that no older node is ever sent a key. */
   constructor(cache: RoutingCache, target: LooseTarget, op: FrameOp<Value>, terms: CallTerms) {
@@ -50,12 +59,12 @@ export class SingleRequest<Value> implements Ops {
 
   /** The signal must not be aborted yet. Without a listener, a failed attempt rejects the promise. */
   sendOn(stream: OperationStream, listener?: RequestListener): Promise<Value> {
-    return new Promise((resolve) => {
-      this.#resolve = resolve;
-      this.#listener = listener;
-      if (this.terms.signal !== undefined) this.#abort = SharedAbort.join(this.terms.signal, this);
-      stream.send(this);
-    });
+    const promise = new Promise<Value>(keepResolve);
+    this.#resolve = lastResolve as Resolve<Value>;
+    this.#listener = listener;
+    if (this.terms.signal !== undefined) this.#abort = SharedAbort.join(this.terms.signal, this);
+    stream.send(this);
+    return promise;
   }
 
   key(): string | undefined {

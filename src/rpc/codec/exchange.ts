@@ -494,7 +494,7 @@ function sparse(values: Column | undefined, places: Column | undefined): SparseC
 }
 
 function writeColumn(writer: WireWriter, tag: number, buffer: ColumnBuffer | undefined, length: number): void {
-  if (buffer !== undefined && length > 0) writer.bytes(tag, buffer.first(length));
+  if (buffer !== undefined && length > 0) buffer.writeTo(writer, tag, length);
 }
 
 /** Returns `undefined` if the column is absent, empty, or not a whole number of values. */
@@ -514,7 +514,7 @@ function readColumn(cursor: WireCursor, tag: number, view: DataView, width: 4 | 
 
 function writeTexts(writer: WireWriter, tags: typeof FRAME.keys, texts: TextColumnBuffer, length: number): void {
   writeColumn(writer, tags.ends, texts.ends, length);
-  if (texts.sizeBytes > 0) writer.bytes(tags.bytes, texts.bytes);
+  if (texts.sizeBytes > 0) texts.writeTo(writer, tags.bytes);
 }
 
 function readTexts(cursor: WireCursor, tags: typeof FRAME.keys, message: Buffer, view: DataView): TextColumn | undefined {

@@ -12,6 +12,9 @@ export const CONTINUATION_BIT = 0x80;
 /** Fixed-width fields are little-endian, like the typed arrays of nearly all machines. */
 const IS_LITTLE_ENDIAN = endianness() === 'LE';
 
+/** A loop copies this many bytes in less time than it takes to create a view of them. */
+const LOOP_BYTES_MAX = 64;
+
 /** The tag of a varint field. */
 export const varint = (field: number): number => field << 3;
 /** The tag of a length-delimited field: a nested message, bytes, or a packed column. */
@@ -48,10 +51,13 @@ export class WireWriter {
     this.#buffer.set(fields, this.#at);
   }
 
-  bytes(tag: number, data: Uint8Array): void {
-    this.#at -= data.length;
-    this.#buffer.set(data, this.#at);
-    this.#varint(data.length);
+  /** Writes the first `sizeBytes` of `data` as a field. */
+  bytes(tag: number, data: Uint8Array, sizeBytes = data.length): void {
+    const buffer = this.#buffer;
+    const at = (this.#at -= sizeBytes);
+    if (sizeBytes > LOOP_BYTES_MAX) buffer.set(data.subarray(0, sizeBytes), at);
+    else for (let index = 0; index < sizeBytes; index++) buffer[at + index] = data[index] ?? 0;
+    this.#varint(sizeBytes);
     this.#varint(tag);
   }
 
@@ -175,8 +181,11 @@ export class Column {
     this.#width = width;
   }
 
-  get bytes(): Uint8Array {
-    return new Uint8Array(this.#view.buffer, this.#view.byteOffset + this.#at, this.length * this.#width);
+  /** Copies the values into 32-bit words, the low word of a fixed64 first. */
+  copyTo(words: Uint32Array): void {
+    const view = this.#view;
+    const at = this.#at;
+    for (let index = 0, end = (this.length * this.#width) / 4; index < end; index++) words[index] = view.getUint32(at + 4 * index, true);
   }
 
   /** The low 32 bits of a fixed64, or a whole fixed32, unsigned. */
@@ -263,16 +272,15 @@ export class ColumnBuffer {
     }
   }
 
-  /** Copies a column of the same width into `words`, which are much faster to read. */
-  load(column: Column): void {
-    this.#bytes.set(column.bytes);
-    if (!IS_LITTLE_ENDIAN) this.#bytes.subarray(0, column.length * this.width).swap32();
-  }
-
   /** The first `length` values as encoded bytes. put() may overwrite the result. */
   first(length: number): Buffer {
     const bytes = this.#bytes.subarray(0, length * this.width);
     return IS_LITTLE_ENDIAN ? bytes : Buffer.from(bytes).swap32();
+  }
+
+  /** Writes the first `length` values as a field. */
+  writeTo(writer: WireWriter, tag: number, length: number): void {
+    writer.bytes(tag, IS_LITTLE_ENDIAN ? this.#bytes : this.first(length), length * this.width);
   }
 
   /** The first `length` values as a Column. put() may overwrite the result. */
@@ -326,9 +334,9 @@ export class TextColumnBuffer {
     return this.#sizeBytes;
   }
 
-  /** The texts so far. The result is a view that put() overwrites. */
-  get bytes(): Buffer {
-    return this.#bytes.subarray(0, this.#sizeBytes);
+  /** Writes the texts so far as a field. */
+  writeTo(writer: WireWriter, tag: number): void {
+    writer.bytes(tag, this.#bytes, this.#sizeBytes);
   }
 
   /** Appends a text, which must fit. Call it for every index in order; index 0 starts a new column. */
