@@ -1,5 +1,5 @@
-// Part of `npm run check`. Renders the base and overlays of deploy/k8s as TypeScript literals and checks them against
-// the Kubernetes API types, which finds unknown, misplaced and mistyped fields. Prints a notice if kubectl is missing.
+// Part of `npm run check`. Renders the kustomize overlays and the Helm chart as TypeScript literals and checks them
+// against the Kubernetes API types, which finds unknown, misplaced and mistyped fields. Prints a notice if a tool is missing.
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,26 +8,40 @@ import { fileURLToPath } from 'node:url';
 import { parseAllDocuments } from 'yaml';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
-const FOLDERS = ['base', 'overlays/dev', 'overlays/prod', 'overlays/tls'];
-/** Third-party kinds for which the package has no types. */
-const FOREIGN = ['monitoring.coreos.com/v1 PodMonitor'];
+const FOLDERS = ['base', 'overlays/dev', 'overlays/prod', 'overlays/tls', 'overlays/tls-backup'];
+/** Together these render every branch of the chart. */
+const CHART_VALUES = {
+  full: 'gateway.replicas=2,redis.enabled=true,tls.tokensSecret=tokens,store.spread=required,seqctl.mountBackups=true,image.pullPolicy=Always',
+  maintenance: 'tls.mode=secret,store.maintenance=true,store.storage.className=fast,store.nodeSelector.disk=ssd,image.pullSecrets[0].name=login',
+};
+/** Third-party API groups for which the package has no types. */
+const FOREIGN = ['monitoring.coreos.com/v1', 'cert-manager.io/v1'];
 
-if (spawnSync('kubectl', ['version', '--client']).error !== undefined) {
-  console.log('kubectl is not installed here, so the manifests are not checked against the types of the Kubernetes API');
-} else {
-  const objects = FOLDERS.flatMap((folder) => render(folder).map((object) => ({ folder, object })));
-  const typed = objects.filter(({ object }) => !FOREIGN.includes(`${object.apiVersion} ${object.kind}`));
+const objects = [
+  ...FOLDERS.map((folder) => ({ folder, tool: 'kubectl', args: ['kustomize', `deploy/k8s/${folder}`] })),
+  ...Object.entries(CHART_VALUES).map(([name, values]) => ({
+    folder: `helm/${name}`,
+    tool: 'helm',
+    args: ['template', 'seqsvr', 'deploy/helm/seqsvr', '--set', `clusterId=${'ad'.repeat(16)},${values}`],
+  })),
+].flatMap(render);
+const typed = objects.filter(({ object }) => !FOREIGN.includes(object.apiVersion));
+if (typed.length > 0) {
   const refused = compile(typed);
   if (refused !== '') stop(`the types of the Kubernetes API refuse a manifest:\n${refused}`);
-  console.log(
-    `the manifests are what the types of the Kubernetes API take (${typed.length} objects; not looked at: ${objects.length - typed.length})`,
-  );
+  console.log(`the manifests match the types of the Kubernetes API (${typed.length} objects; not checked: ${objects.length - typed.length})`);
 }
 
-function render(folder) {
-  const { status, stdout, stderr } = spawnSync('kubectl', ['kustomize', `deploy/k8s/${folder}`], { cwd: root, encoding: 'utf8' });
-  if (status !== 0) stop(`kubectl kustomize deploy/k8s/${folder} failed: ${stderr}`);
-  return parseAllDocuments(stdout).map((document) => document.toJS());
+function render({ folder, tool, args }) {
+  const { status, stdout, stderr, error } = spawnSync(tool, args, { cwd: root, encoding: 'utf8' });
+  if (error?.code === 'ENOENT') {
+    console.log(`${tool} is not installed here, so ${folder} is not checked against the types of the Kubernetes API`);
+    return [];
+  }
+  if (status !== 0) stop(`${tool} ${args.join(' ')} failed: ${stderr}`);
+  // In a manifest, null removes a field.
+  const reviver = (_key, value) => value ?? undefined;
+  return parseAllDocuments(stdout).map((document) => ({ folder, object: document.toJS({ reviver }) }));
 }
 
 /** Returns the compiler's diagnostics, which are empty on success. */

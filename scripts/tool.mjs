@@ -55,7 +55,7 @@ function run(tool, args) {
 /** Runs in a separate process, because it parses YAML with a dependency of the root package. */
 function checkManifests() {
   const result = spawnSync(process.execPath, ['scripts/manifests.mjs'], { cwd: root, stdio: 'inherit' });
-  if (result.status !== 0) stop('the manifests of deploy/k8s are not what Kubernetes takes');
+  if (result.status !== 0) stop('the manifests of deploy/k8s or deploy/helm are invalid');
 }
 
 /** Checks that the committed generated code matches the .proto files. */

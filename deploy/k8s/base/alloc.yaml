@@ -1,6 +1,5 @@
-# AllocSvrs are a StatefulSet because each needs a stable name, its own address and a folder for its counters.
-# A restarted pod supersedes the previous incarnation of its name.
-# To add one, add its file to the ConfigMap and raise `replicas`.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# AllocSvrs are a StatefulSet because each needs a stable name, its own address and a directory for its counters.
 # There is no preStop hook, because SIGTERM drains the node within 20 s.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -10,8 +9,13 @@ metadata:
 spec:
   serviceName: alloc
   replicas: 3
-  # Start all pods together, because bootstrap needs every store. Updates still replace one pod at a time.
+  # No pod may wait for another: bootstrap needs every store, and a store is ready only with a majority.
   podManagementPolicy: Parallel
+  # A rolling update would delete a pod while another is down. deploy/rollout.sh replaces the pods instead.
+  updateStrategy:
+    type: OnDelete
+    # Removes the default that the API server gave to an existing StatefulSet.
+    rollingUpdate: null
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
@@ -22,7 +26,6 @@ spec:
       serviceAccountName: seqsvr
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -30,7 +33,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Prefer separate machines and zones. The prod overlay requires them for stores.
+      terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -48,7 +51,10 @@ spec:
       containers:
         - name: alloc
           image: seqsvr
-          args: [start]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -57,6 +63,7 @@ spec:
             - { name: client, containerPort: 7091 }
             - { name: http, containerPort: 7080 }
             - { name: admin, containerPort: 7072 }
+          args: [start]
           startupProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
@@ -72,14 +79,13 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 2
             failureThreshold: 2
-          # There is no CPU limit, because leases keep running out while a process is throttled.
+          # Set no CPU limit, because leases keep running out while a process is throttled.
           resources:
-            requests: { cpu: "1", memory: 512Mi }
-            limits: { memory: 2Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 512Mi
           volumeMounts:
             - { name: config, mountPath: /etc/seqsvr, readOnly: true }
             - { name: data, mountPath: /var/lib/seqsvr }

@@ -1,4 +1,5 @@
-# Evict one pod at a time while machines are drained, so that the stores keep their majority.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# A drain of machines evicts one of these pods at a time, and no ready one while another is down.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -8,6 +9,7 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: store }
 ---
+# A drain of machines evicts one of these pods at a time, and no ready one while another is down.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

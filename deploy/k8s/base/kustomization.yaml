@@ -7,10 +7,11 @@ resources:
   - service-account.yaml
   - store.yaml
   - alloc.yaml
+  - seqctl.yaml
   - services.yaml
   - disruption-budgets.yaml
   - network-policies.yaml
-# One file per pod. The names of the ConfigMaps include a hash, so a change causes a rolling restart.
+# One file per pod. The names of the ConfigMaps include a hash, so a pod keeps its file until it is replaced.
 configMapGenerator:
   - name: store-config
     files: [config/store-0.yaml, config/store-1.yaml, config/store-2.yaml]

@@ -1,3 +1,4 @@
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
 # Denies all traffic except what is allowed below. Policies do not affect the kubelet's probes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -23,10 +24,10 @@ spec:
       ports:
         - { port: 7081 }
         - { port: 7071 }
-    # AllocSvrs, and pods for operators.
+    # The other nodes, and pods for operators.
     - from:
         - podSelector:
-            matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
+            matchLabels: { app.kubernetes.io/name: seqsvr }
         - podSelector:
             matchLabels: { seqsvr/role: operator }
       ports:
@@ -41,20 +42,21 @@ spec:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
   policyTypes: [Ingress]
   ingress:
-    # Other AllocSvrs for handoffs, and client pods with this label in any namespace.
+    # The other nodes, for handoffs, forwarded calls and the console; operators; and clients.
     - from:
         - podSelector:
-            matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: alloc }
+            matchLabels: { app.kubernetes.io/name: seqsvr }
         - podSelector:
             matchLabels: { seqsvr/role: operator }
-        - podSelector:
-            matchLabels: { seqsvr/role: client }
-          namespaceSelector: {}
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              seqsvr/role: client
       ports:
         - { port: 7091 }
         - { port: 7080 }
 ---
-# Metrics, for namespaces with this label.
+# Metrics and the console, for Prometheus, operators and the other nodes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -66,11 +68,16 @@ spec:
   ingress:
     - from:
         - namespaceSelector:
-            matchLabels: { seqsvr/role: monitoring }
+            matchLabels:
+              seqsvr/role: monitoring
+        - podSelector:
+            matchLabels: { seqsvr/role: operator }
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: seqsvr }
       ports:
         - { port: 7072 }
 ---
-# Outgoing traffic: DNS and the other nodes.
+# Outgoing traffic: DNS and the nodes.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -81,7 +88,8 @@ spec:
   egress:
     - to:
         - namespaceSelector:
-            matchLabels: { kubernetes.io/metadata.name: kube-system }
+            matchLabels:
+              kubernetes.io/metadata.name: kube-system
       ports:
         - { port: 53, protocol: UDP }
         - { port: 53, protocol: TCP }

@@ -1,3 +1,4 @@
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
 # The pods need no access to the API server.
 apiVersion: v1
 kind: ServiceAccount

@@ -1,3 +1,4 @@
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
 # DNS names for individual pods, published even while a pod is not ready. Stores must connect to become ready,
 # and a draining AllocSvr still hands off its counters.
 apiVersion: v1
@@ -23,9 +24,7 @@ spec:
   ports:
     - { name: client, port: 7091, targetPort: client }
 ---
-# The entry point for clients: any ready AllocSvr. gRPC clients then dial each AllocSvr by its own name, so a client
-# in another namespace needs `searches: [seqsvr.svc.cluster.local]` in its dnsConfig.
-# HTTP clients do not, because any AllocSvr answers for any uid.
+# The entry point for clients: any ready AllocSvr. Node clients then dial each AllocSvr at its advertised address.
 apiVersion: v1
 kind: Service
 metadata:

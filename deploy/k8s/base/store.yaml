@@ -1,4 +1,5 @@
-# A StoreSvr's identity and data belong to its ordinal. Raising `replicas` does not add a member: see docs/changes.md.
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
+# A store's identity and data belong to its ordinal. Raising `replicas` does not add a member: see docs/kubernetes.md.
 # A deleted pod resumes from its volume. If the volume is lost, the store must join as a new member.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -8,8 +9,13 @@ metadata:
 spec:
   serviceName: store
   replicas: 3
-  # Start all pods together, because bootstrap needs every store. Updates still replace one pod at a time.
+  # No pod may wait for another: bootstrap needs every store, and a store is ready only with a majority.
   podManagementPolicy: Parallel
+  # A rolling update would delete a pod while another is down. deploy/rollout.sh replaces the pods instead.
+  updateStrategy:
+    type: OnDelete
+    # Removes the default that the API server gave to an existing StatefulSet.
+    rollingUpdate: null
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: seqsvr, app.kubernetes.io/component: store }
@@ -20,7 +26,6 @@ spec:
       serviceAccountName: seqsvr
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -28,7 +33,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Prefer separate machines and zones. The prod overlay requires them for stores.
+      terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -46,7 +51,10 @@ spec:
       containers:
         - name: store
           image: seqsvr
-          args: [start]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -55,6 +63,7 @@ spec:
             - { name: client, containerPort: 7071 }
             - { name: peer, containerPort: 7081 }
             - { name: admin, containerPort: 7072 }
+          args: [start]
           startupProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 2
@@ -74,14 +83,13 @@ spec:
           lifecycle:
             preStop:
               exec: { command: [node, /opt/seqsvr/deploy/hand-over.mjs] }
-          # There is no CPU limit, because leases keep running out while a process is throttled.
+          # Set no CPU limit, because leases keep running out while a process is throttled.
           resources:
-            requests: { cpu: 500m, memory: 256Mi }
-            limits: { memory: 1Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 500m
+              memory: 256Mi
           volumeMounts:
             - { name: config, mountPath: /etc/seqsvr, readOnly: true }
             - { name: data, mountPath: /var/lib/seqsvr }

@@ -1,3 +1,4 @@
+# Copied from deploy/prometheus by scripts/chart-copies.mjs.
 # Alerts on seqsvr's own metrics (OPERATIONS.md, "Metrics and probes"). Load recording.yml too. severity is critical (numbers
 # do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in this package:
 # put the address in front of it at which your people read it.

@@ -10,7 +10,6 @@
 # The StoreSvr in pod {{ $pod }}. Every key is explained in deploy/config/store.yaml.
 role: store
 name: {{ $pod }}
-# Generate your own with `openssl rand -hex 16`, and use it in the file of every store.
 cluster: '{{ $.Values.clusterId }}'
 {{- if $joins }}
 join: true

@@ -12,5 +12,5 @@ members:
   - { id: 2, name: store-1, peerAddress: 'store-1.store:7081', address: 'store-1.store:7071' }
   - { id: 3, name: store-2, peerAddress: 'store-2.store:7081', address: 'store-2.store:7071' }
 adminListen: 0.0.0.0:7072
-# Only the pods that network-policies.yaml admits can reach these ports.
+# Only the network policies protect these ports.
 insecure: true

@@ -1,3 +1,4 @@
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -24,12 +25,12 @@ spec:
       activeDeadlineSeconds: 900
       template:
         metadata:
-          # network-policies.yaml lets operators through.
+          # The network policies admit operators.
           labels: { app.kubernetes.io/name: seqsvr-backup, seqsvr/role: operator }
         spec:
           serviceAccountName: seqsvr
           automountServiceAccountToken: false
-          restartPolicy: Never
+          enableServiceLinks: false
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -37,19 +38,20 @@ spec:
             fsGroup: 65532
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile: { type: RuntimeDefault }
+          restartPolicy: Never
           containers:
             - name: backup
               image: seqsvr
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
               args: [snapshot, schedule, --dir, /backup, --every, 1h, --keep, '48', --once, --timeout, 5m]
               env:
                 - { name: SEQSVR_ENDPOINTS, value: 'store-0.store:7071,store-1.store:7071,store-2.store:7071' }
               resources:
                 requests: { cpu: 100m, memory: 128Mi }
                 limits: { memory: 512Mi }
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities: { drop: [ALL] }
               volumeMounts:
                 - { name: backup, mountPath: /backup }
                 - { name: tmp, mountPath: /tmp }

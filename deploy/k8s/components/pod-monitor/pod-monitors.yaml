@@ -1,3 +1,4 @@
+# Generated from deploy/helm/seqsvr by scripts/chart-copies.mjs.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -10,7 +11,7 @@ spec:
       interval: 15s
       relabelings:
         - { targetLabel: job, replacement: seqsvr-store }
-        - { targetLabel: set, replacement: main }
+        - { targetLabel: set, replacement: 'main' }
         - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -25,5 +26,5 @@ spec:
       interval: 15s
       relabelings:
         - { targetLabel: job, replacement: seqsvr-alloc }
-        - { targetLabel: set, replacement: main }
+        - { targetLabel: set, replacement: 'main' }
         - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }

@@ -28,3 +28,10 @@ patches:
   - target: { kind: StatefulSet, name: alloc }
     patch: |
       - { op: add, path: /spec/template/spec/volumes/-, value: { name: tls, secret: { secretName: alloc-tls, defaultMode: 288 } } }
+  - target: { kind: Deployment, name: seqctl }
+    patch: |
+      - { op: add, path: /spec/template/spec/containers/0/env/-, value: { name: SEQSVR_CA, value: /etc/seqsvr-tls/ca.crt } }
+      - { op: add, path: /spec/template/spec/containers/0/env/-, value: { name: SEQSVR_CERT, value: /etc/seqsvr-tls/tls.crt } }
+      - { op: add, path: /spec/template/spec/containers/0/env/-, value: { name: SEQSVR_KEY, value: /etc/seqsvr-tls/tls.key } }
+      - { op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: { name: tls, mountPath: /etc/seqsvr-tls, readOnly: true } }
+      - { op: add, path: /spec/template/spec/volumes/-, value: { name: tls, secret: { secretName: admin-tls, defaultMode: 288 } } }

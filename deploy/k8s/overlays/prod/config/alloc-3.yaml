@@ -5,8 +5,7 @@ listen: 0.0.0.0:7091
 advertise: alloc-3.alloc:7091
 stores: ['store-0.store:7071', 'store-1.store:7071', 'store-2.store:7071']
 dataDir: /var/lib/seqsvr/data
-# The HTTP gateway, which answers for every uid and key.
 httpListen: 0.0.0.0:7080
 adminListen: 0.0.0.0:7072
-# Only the pods that network-policies.yaml admits can reach these ports.
+# Only the network policies protect these ports.
 insecure: true

@@ -5,10 +5,8 @@ listen: 0.0.0.0:7091
 advertise: alloc-0.alloc:7091
 stores: ['store-0.store:7071', 'store-1.store:7071', 'store-2.store:7071']
 dataDir: /var/lib/seqsvr/data
-# The HTTP gateway, which answers for every uid and key.
 httpListen: 0.0.0.0:7080
 adminListen: 0.0.0.0:7072
-# secrets.sh creates these files. Each pod mounts the files of all pods of its kind, and uses its own.
 tls:
   ca: /etc/seqsvr-tls/ca.crt
   cert: /etc/seqsvr-tls/alloc-0.crt

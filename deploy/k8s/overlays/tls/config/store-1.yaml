@@ -12,7 +12,6 @@ members:
   - { id: 2, name: store-1, peerAddress: 'store-1.store:7081', address: 'store-1.store:7071' }
   - { id: 3, name: store-2, peerAddress: 'store-2.store:7081', address: 'store-2.store:7071' }
 adminListen: 0.0.0.0:7072
-# secrets.sh creates these files. Each pod mounts the files of all pods of its kind, and uses its own.
 tls:
   ca: /etc/seqsvr-tls/ca.crt
   cert: /etc/seqsvr-tls/store-1.crt

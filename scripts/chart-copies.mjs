@@ -1,0 +1,85 @@
+// Writes the files of deploy/k8s that are rendered from the Helm chart, and the chart's copy of the Prometheus rules.
+// Run `node scripts/chart-copies.mjs` after you change the chart or the rules. With --check it writes nothing, and
+// exits with 1 if a file is out of date. Needs helm.
+import { execFileSync } from 'node:child_process';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { parse } from 'yaml';
+
+const root = fileURLToPath(new URL('..', import.meta.url));
+const CHART = 'deploy/helm/seqsvr';
+const HEADER = `# Generated from ${CHART} by scripts/chart-copies.mjs.\n`;
+/** The chart refuses the example id of the kustomize files, so it is rendered with this one. */
+const RENDERED_ID = 'ad'.repeat(16);
+const EXAMPLE_ID_LINES =
+  "# Generate your own with `openssl rand -hex 16`, and use it in all three files.\ncluster: 'b1f4a7c09d2e4f6185c3d7e9a0b2c4d6'\n";
+
+/**
+ * Turns rendered text into the form that the kustomize files have had since their first release. Running deployments
+ * cannot change their names, selectors or claim templates, and overlays and certificates rely on the short names.
+ */
+const REWRITES = [
+  [/^# Source: .*\n/gm, ''],
+  [/^ {2}namespace: .*\n/gm, ''],
+  [/(?:, )?app\.kubernetes\.io\/part-of: seqsvr, app\.kubernetes\.io\/instance: "seqsvr"/g, ''],
+  [/\{ matchLabels: \{ +\} \}/g, '{}'],
+  [/\.seqsvr\.svc\.cluster\.local/g, ''],
+  [/^ *annotations:(?: \{.*\}|\n *checksum\/config: .*)\n/gm, ''],
+  [/-config-[0-9a-f]{8}\b/g, '-config'],
+  [/image: seqsvr:.*/g, 'image: seqsvr'],
+  [/^( *)type: OnDelete\n/gm, '$&$1# Removes the default that the API server gave to an existing StatefulSet.\n$1rollingUpdate: null\n'],
+];
+
+const files = new Map([...kustomizeFiles(), ...ruleFiles()]);
+if (process.argv[2] === '--check') {
+  const stale = [...files].filter(([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), 'utf8') !== text);
+  for (const [path] of stale) console.error(`${path} is out of date: run node scripts/chart-copies.mjs`);
+  process.exitCode = stale.length === 0 ? 0 : 1;
+} else {
+  for (const [path, text] of files) writeFileSync(join(root, path), text);
+}
+
+function kustomizeFiles() {
+  const plain = render('tls.mode=none,alloc.replicas=3,monitoring.enabled=true,monitoring.rules=false,monitoring.set=main');
+  const base = ['store', 'alloc', 'seqctl', 'services', 'service-account', 'disruption-budgets', 'network-policies'];
+  return [
+    ...base.map((name) => [`base/${name}.yaml`, HEADER + withoutPrefix(plain(name))]),
+    ['components/backup/backup.yaml', HEADER + withoutPrefix(plain('backup'))],
+    ['components/pod-monitor/pod-monitors.yaml', HEADER + plain('monitoring')],
+    ...configFiles('base', plain),
+    ...configFiles('overlays/tls', render('tls.mode=secret,alloc.replicas=3')),
+    ...configFiles('overlays/prod', render('tls.mode=none,alloc.replicas=5')).filter(([path]) => /alloc-[34]/.test(path)),
+  ].map(([path, text]) => [`deploy/k8s/${path}`, text]);
+}
+
+/** Helm reads no file outside the chart, and a link would not survive `npm pack`. */
+function ruleFiles() {
+  return ['recording.yml', 'alerts.yml'].map((name) => [
+    `${CHART}/rules/${name}`,
+    `# Copied from deploy/prometheus by scripts/chart-copies.mjs.\n${readFileSync(join(root, 'deploy/prometheus', name), 'utf8')}`,
+  ]);
+}
+
+/** Renders the chart, and returns a function that gives the rewritten output of one template. */
+function render(values) {
+  const args = ['template', 'seqsvr', CHART, '--namespace', 'seqsvr', '--set', `clusterId=${RENDERED_ID},${values}`];
+  const documents = execFileSync('helm', args, { cwd: root, encoding: 'utf8' }).split(/^---\n/m);
+  return (template) =>
+    documents
+      .filter((text) => text.startsWith(`# Source: seqsvr/templates/${template}.yaml\n`))
+      .map((text) => `${REWRITES.reduce((result, [from, to]) => result.replaceAll(from, to), text).trim()}\n`)
+      .join('---\n');
+}
+
+function withoutPrefix(text) {
+  return text.replaceAll(/(?<!app\.kubernetes\.io\/name: )\bseqsvr-(?=store|alloc|seqctl|backup|default-deny|admin|egress)/g, '');
+}
+
+/** Users set their cluster id in the files of the stores only, so those of the AllocSvrs have none. */
+function configFiles(folder, output) {
+  return withoutPrefix(output('config'))
+    .split(/^---\n/m)
+    .flatMap((text) => Object.entries(parse(text).data))
+    .map(([name, text]) => [`${folder}/config/${name}`, text.replace(/^cluster: .*\n/m, name.startsWith('store') ? EXAMPLE_ID_LINES : '')]);
+}
