@@ -54,7 +54,8 @@ describe('three empty machines without a registry', function () {
       for (const words of ['is healthy', 'store-3', 'alloc-1', 'alloc-2', 'alloc-3']) expect(status).to.include(words);
     });
     expect(await next()).to.equal(1n);
-    expect(() => first.run('set -a; . /etc/seqsvr/environment; seqctl member list --timeout 1m')).to.throw('PERMISSION_DENIED');
+    const asStore = 'set -a; . /etc/seqsvr/environment; seqctl seq next 42 --timeout 1m';
+    expect(() => first.run(asStore)).to.throw('PERMISSION_DENIED');
     expect(third.run('systemctl is-enabled seqsvr-store seqsvr-alloc seqsvr-backup')).to.equal('enabled\nenabled\nenabled');
   });
 
