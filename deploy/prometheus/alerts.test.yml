@@ -985,3 +985,184 @@ tests:
               summary: More than 1 % of the writes in set 's' exceed the write timeout
               description: A late record must be stored again under a new number, or readers may miss it.
               runbook_url: docs/runbooks.md#seqsvrstabletrails
+
+  # Of four sets, a loses its stores, b its AllocSvrs, and c everything. Set d only replaces a pod.
+  - interval: 1m
+    input_series:
+      - series: 'up{set="a", job="seqsvr-store", instance="store-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="a", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x40'
+      - series: 'up{set="b", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+      - series: 'up{set="b", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="c", job="seqsvr-store", instance="store-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="c", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="d", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+      - series: 'up{set="d", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="d", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '_x10 1x30'
+    alert_rule_test:
+      - { alertname: SeqsvrNodesVanished, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrNodesVanished
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: a, job: seqsvr-store }
+            exp_annotations:
+              summary: All targets seqsvr-store of set 'a' have vanished
+              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              runbook_url: docs/runbooks.md#seqsvrnodesvanished
+          - exp_labels: { severity: critical, set: b, job: seqsvr-alloc }
+            exp_annotations:
+              summary: All targets seqsvr-alloc of set 'b' have vanished
+              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              runbook_url: docs/runbooks.md#seqsvrnodesvanished
+          - exp_labels: { severity: critical, set: c, job: seqsvr-store }
+            exp_annotations:
+              summary: All targets seqsvr-store of set 'c' have vanished
+              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              runbook_url: docs/runbooks.md#seqsvrnodesvanished
+          - exp_labels: { severity: critical, set: c, job: seqsvr-alloc }
+            exp_annotations:
+              summary: All targets seqsvr-alloc of set 'c' have vanished
+              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              runbook_url: docs/runbooks.md#seqsvrnodesvanished
+
+  # Prometheus has never seen a node.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="prometheus"}'
+        values: '1x40'
+    alert_rule_test:
+      - alertname: SeqsvrNodesVanished
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: All targets of seqsvr of set '' have vanished
+              description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+              runbook_url: docs/runbooks.md#seqsvrnodesvanished
+
+  # The targets of two stores of three vanish, one after the other.
+  - interval: 1m
+    input_series:
+      - series: 'up{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+      - series: 'seqsvr_raft_members{set="s", job="seqsvr-store", instance="store-1"}'
+        values: '3x40'
+      - series: 'up{set="s", job="seqsvr-store", instance="store-2"}'
+        values: '1x1 stale'
+      - series: 'up{set="s", job="seqsvr-store", instance="store-3"}'
+        values: '1x9 stale'
+    alert_rule_test:
+      - { alertname: SeqsvrInsufficientStores, eval_time: 9m, exp_alerts: [] }
+      - alertname: SeqsvrInsufficientStores
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: s }
+            exp_annotations:
+              summary: Only 1 stores of set 's' can be reached, fewer than a majority
+              description: No leader without a majority. If 'seqctl cluster status' says healthy, check the certificate and network of Prometheus.
+              runbook_url: docs/runbooks.md#seqsvrinsufficientstores
+
+  # In set a, an AllocSvr stops cleanly. In b, one crashes and its target vanishes. In c, one is removed.
+  - interval: 1m
+    input_series:
+      - series: 'seqsvr_arbiter_active{set="a", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+      - series: 'seqsvr_arbiter_active{set="b", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+      - series: 'seqsvr_arbiter_active{set="c", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+      - series: 'seqsvr_arbiter_allocs{set="a", job="seqsvr-store", instance="store-1", state="draining"}'
+        values: '0x9 1x30'
+      - series: 'seqsvr_arbiter_allocs{set="b", job="seqsvr-store", instance="store-1", state="joined"}'
+        values: '2x40'
+      - series: 'up{set="b", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x40'
+      - series: 'up{set="b", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '1x9 stale'
+      - series: 'seqsvr_arbiter_allocs{set="c", job="seqsvr-store", instance="store-1", state="joined"}'
+        values: '2x9 1x30'
+      - series: 'up{set="c", job="seqsvr-alloc", instance="alloc-1"}'
+        values: '1x40'
+      - series: 'up{set="c", job="seqsvr-alloc", instance="alloc-2"}'
+        values: '1x9 stale'
+    alert_rule_test:
+      - { alertname: SeqsvrAllocAbsent, eval_time: 24m, exp_alerts: [] }
+      - alertname: SeqsvrAllocAbsent
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: a }
+            exp_annotations:
+              summary: An AllocSvr of set 'a' is absent or drained
+              description: The set has less redundancy. 'seqctl cluster status' names the AllocSvr.
+              runbook_url: docs/runbooks.md#seqsvrallocabsent
+          - exp_labels: { severity: warning, set: b }
+            exp_annotations:
+              summary: An AllocSvr of set 'b' is absent or drained
+              description: The set has less redundancy. 'seqctl cluster status' names the AllocSvr.
+              runbook_url: docs/runbooks.md#seqsvrallocabsent
+
+  # The only gateway of set a vanishes, that of b is down, and that of c is cut off. Set d keeps one of two, and e has none.
+  - interval: 1m
+    input_series:
+      - series: 'up{set="a", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x9 stale'
+      - series: 'seqsvr_gateway_cluster_reachable{set="a", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="b", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x9 0x30'
+      - series: 'seqsvr_gateway_cluster_reachable{set="b", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="c", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x40'
+      - series: 'seqsvr_gateway_cluster_reachable{set="c", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x9 0x30'
+      - series: 'up{set="d", job="seqsvr-gateway", instance="gateway-1"}'
+        values: '1x9 stale'
+      - series: 'up{set="d", job="seqsvr-gateway", instance="gateway-2"}'
+        values: '1x40'
+      - series: 'seqsvr_gateway_cluster_reachable{set="d", job="seqsvr-gateway", instance="gateway-2"}'
+        values: '1x40'
+      - series: 'up{set="e", job="seqsvr-store", instance="store-1"}'
+        values: '1x40'
+    alert_rule_test:
+      - { alertname: SeqsvrNoGateway, eval_time: 10m, exp_alerts: [] }
+      - alertname: SeqsvrNoGateway
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, set: a }
+            exp_annotations:
+              summary: No gateway of set 'a' serves
+              description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              runbook_url: docs/runbooks.md#seqsvrnogateway
+          - exp_labels: { severity: critical, set: b }
+            exp_annotations:
+              summary: No gateway of set 'b' serves
+              description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              runbook_url: docs/runbooks.md#seqsvrnogateway
+          - exp_labels: { severity: critical, set: c }
+            exp_annotations:
+              summary: No gateway of set 'c' serves
+              description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+              runbook_url: docs/runbooks.md#seqsvrnogateway
+      - { alertname: SeqsvrGatewayDown, eval_time: 14m, exp_alerts: [] }
+      - alertname: SeqsvrGatewayDown
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, set: b, job: seqsvr-gateway, instance: gateway-1 }
+            exp_annotations:
+              summary: Gateway gateway-1 cannot be scraped, or cannot reach the cluster
+              description: Its callers need another gateway.
+              runbook_url: docs/runbooks.md#seqsvrnogateway
+          - exp_labels: { severity: warning, set: c, job: seqsvr-gateway, instance: gateway-1 }
+            exp_annotations:
+              summary: Gateway gateway-1 cannot be scraped, or cannot reach the cluster
+              description: Its callers need another gateway.
+              runbook_url: docs/runbooks.md#seqsvrnogateway

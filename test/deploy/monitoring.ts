@@ -75,7 +75,10 @@ export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
     name,
     { type, samples: new Map() },
   ]);
-  return new Map([...(await Promise.all(pages)).flatMap((page) => [...readPage(page)]), ...written]);
+  // A gateway registers its own gauge only when it starts.
+  const gateway = readFileSync(join(projectRoot, 'src/daemon/gateway.ts'), 'utf8');
+  const gauges = [...gateway.matchAll(/\.gauge\(\s*'(\w+)'/g)].map(([, name = '']): [string, Shown] => [name, { type: 'gauge', samples: new Map() }]);
+  return new Map([...(await Promise.all(pages)).flatMap((page) => [...readPage(page)]), ...written, ...gauges]);
 }
 
 /** Names of metrics in an expression: what stands in no string, is no label, no function and no word of PromQL. */
