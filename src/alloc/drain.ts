@@ -77,6 +77,8 @@ export class Drain {
     const isSaved = await this.#save(sender.unclaimed);
     // If the counters can be neither fetched nor saved, a digest would make the next owner wait in vain.
     if (!isSaved && successors !== 'some') for (const allocator of allocators) allocator.withholdCounters();
+    // A pull may be in the middle of sealing a batch, and the stop must wait for that release too.
+    sender.releaseSealed();
     const released = release(allocators).then(() => true);
     // An unreachable store gets only a short wait.
     const isReleased = await (successors === 'unknown' ? Promise.race([released, sleep(clock, FINAL_RELEASE_MS, stopped)]) : released);

@@ -189,7 +189,8 @@ export class Ownership {
     this.#releaser.releaseIdle(this.#isReleasingAll ? this.sections.giveUpNew() : this.sections.giveUpLeaving());
     // Sections granted after the final seal of a drain are released immediately.
     const late = this.#isReleasingAll ? this.#openedLate.splice(0).filter(({ isOpen }) => isOpen) : [];
-    this.#sealAndRelease(late, { handsOff: false });
+    for (const allocator of late) allocator.seal();
+    this.#release(late);
     this.routing.wakeWaiters();
   }
 
@@ -246,17 +247,15 @@ export class Ownership {
     return section >= sectionCountOf(this.#layout.geometry);
   }
 
-  #sealAndRelease(allocators: readonly SectionAllocator[], how: { readonly handsOff: boolean }): void {
-    if (allocators.length === 0) return;
-    for (const allocator of allocators) this.#seal(allocator, how);
-    this.#options.observe({ type: 'sectionsSealed', sectionCount: allocators.length });
-    this.#releaser.release(allocators);
+  #release(sealed: readonly SectionAllocator[]): void {
+    if (sealed.length === 0) return;
+    this.#options.observe({ type: 'sectionsSealed', sectionCount: sealed.length });
+    this.#releaser.release(sealed);
   }
 
-  /** Seals synchronously. The epoch never serves again, whatever the outcome of the release. */
-  #seal(allocator: SectionAllocator, { handsOff }: { readonly handsOff: boolean }): void {
-    allocator.seal({ handsOff });
-    if (!handsOff) return;
+  /** Seals synchronously for a handoff. The epoch never serves again, whatever the outcome of the release. */
+  #seal(allocator: SectionAllocator): void {
+    allocator.seal({ handsOff: true });
     const holds = this.stability.holdsOf(allocator, this.#clock.now());
     // Holds travel only with counters. An empty page serves as such, so that a move does not restart a reader's wait.
     if (allocator.residentUidCount === 0 && holds.tracked.length > 0) allocator.hot.set(0, 0);
@@ -362,7 +361,8 @@ export class Ownership {
       sections: this.sections,
       uidCountOf: (section) => counterCountOf(this.#layout, section),
       isKeySection: (section) => this.#isKeySection(section),
-      seal: (allocators) => this.#sealAndRelease(allocators, { handsOff: true }),
+      seal: (allocator) => this.#seal(allocator),
+      release: (sealed) => this.#release(sealed),
       installHolds: (allocator, holds) => this.stability.install(allocator, holds, clock.now()),
       waitForReleases: () => this.#releaser.room(),
     });
@@ -410,7 +410,7 @@ export class Ownership {
       drain: (call) => store.drain(this.#caller, call),
       adopt: (assignment) => this.adopt(assignment),
       stopServing: () => this.guard.markDraining(),
-      seal: (allocator) => this.#seal(allocator, { handsOff: true }),
+      seal: (allocator) => this.#seal(allocator),
       release: (sealed) => {
         this.#isReleasingAll = true;
         this.#releaser.releaseIdle(this.sections.giveUpIdle(() => true));

@@ -35,10 +35,11 @@ export function addCallMetrics(metrics: Metrics, read: () => readonly MethodCoun
   );
   metrics.countersBy('grpc_server_handled_total', 'Calls and streams completed, by status code.', [...METHOD_LABELS, 'grpc_code'], () =>
     read().flatMap((counts) =>
-      CODE_NAMES.map((name, code) => ({ labels: { ...labelsOf(counts), grpc_code: name }, count: counts.codeCounts[code] ?? 0 })).filter(
+      CODE_NAMES.flatMap((name, code) => {
+        const count = counts.codeCounts[code] ?? 0;
         // OK is always present, so that an error ratio has a denominator.
-        ({ labels, count }) => count > 0 || labels.grpc_code === 'OK',
-      ),
+        return count > 0 || name === 'OK' ? [{ labels: { ...labelsOf(counts), grpc_code: name }, count }] : [];
+      }),
     ),
   );
   metrics.histogramsOf(

@@ -10,6 +10,11 @@ const SCHEDSTAT = '/proc/thread-self/schedstat';
 const LONG_TURN_MS = 1;
 const LONG_TURNS_LOGGED = 50;
 
+interface Reading {
+  readonly cpuMs: number;
+  readonly atMs: number;
+}
+
 const schedstat = existsSync(SCHEDSTAT) ? openSync(SCHEDSTAT, 'r') : undefined;
 const buffer = Buffer.alloc(128);
 let finish: (() => Turns) | undefined;
@@ -20,32 +25,44 @@ process.on('exit', report);
 function start(): void {
   const trace = process.env['SEQSVR_TRACE_TURNS'] === undefined ? undefined : new TurnTrace();
   const long: (LongTurn & { readonly fromMs: number; readonly toMs: number })[] = [];
-  const firstCpuMs = threadCpuMs();
-  let [turnCount, lastCpuMs, fromMs] = [0, firstCpuMs, performance.now()];
-  // An immediate without a reference runs once in every turn of the event loop, and causes no turn itself.
-  let immediate = setImmediate(endTurn).unref();
-  function endTurn(): void {
-    const cpuMs = threadCpuMs();
-    const toMs = performance.now();
-    if (cpuMs - lastCpuMs >= LONG_TURN_MS) long.push({ cpuMs: cpuMs - lastCpuMs, fromMs, toMs });
+  const first = read();
+  let [turnCount, last] = [0, first];
+  const endTurn = (end: Reading): void => {
+    if (end.cpuMs - last.cpuMs >= LONG_TURN_MS) long.push({ cpuMs: end.cpuMs - last.cpuMs, fromMs: last.atMs, toMs: end.atMs });
     turnCount += 1;
-    lastCpuMs = cpuMs;
-    fromMs = toMs;
-    immediate = setImmediate(endTurn).unref();
+    last = end;
+  };
+  // A turn runs from one poll for I/O to the next. An immediate without a reference fires in every turn and causes none,
+  // but precedes the other immediates. A timer follows them, and is due after every long turn.
+  let polled: Reading | undefined;
+  let immediate = setImmediate(onPolled).unref();
+  function onPolled(): void {
+    if (polled !== undefined) endTurn(polled);
+    polled = read();
+    immediate = setImmediate(onPolled).unref();
   }
+  const timer = setInterval(() => {
+    endTurn(read());
+    polled = undefined;
+  }, LONG_TURN_MS).unref();
   finish = () => {
-    endTurn();
+    endTurn(read());
     clearImmediate(immediate);
+    clearInterval(timer);
     trace?.stop();
     const longest = long.sort((one, other) => other.cpuMs - one.cpuMs).slice(0, LONG_TURNS_LOGGED);
     return {
       turnCount,
-      cpuMs: lastCpuMs - firstCpuMs,
+      cpuMs: last.cpuMs - first.cpuMs,
       longestCpuMs: longest[0]?.cpuMs ?? (schedstat === undefined ? 0 : LONG_TURN_MS),
       longest: longest.map((turn) => ({ cpuMs: turn.cpuMs, ...(trace && { calls: trace.callsIn(turn) }) })),
       peakBytes: process.resourceUsage().maxRSS * 1024,
     };
   };
+}
+
+function read(): Reading {
+  return { cpuMs: threadCpuMs(), atMs: performance.now() };
 }
 
 function threadCpuMs(): number {

@@ -55,6 +55,27 @@ export const HANDOFF_MUTANTS: readonly Mutant[] = [
     to: '',
     test: [BATCH_TEST, 'waits for a planned successor even if the store has since reported that there is none'],
   }),
+  mutant('batch-sealed-in-one-turn', {
+    rule: 'a move does not stall calls: a batch is sealed over several turns',
+    file: 'alloc/handoff/sender.ts',
+    from: 'writer.refuse(allocator.section); await this.#turns.admit();',
+    to: 'writer.refuse(allocator.section);',
+    test: [BATCH_TEST, 'serves the rest of a batch between its seals'],
+  }),
+  mutant('sealed-after-its-move-was-cancelled', {
+    rule: 'a section is sealed only in a turn in which it is leaving',
+    file: 'alloc/handoff/sender.ts',
+    from: '&& this.#options.isLeavingTo(allocator.section, allocId)',
+    to: '',
+    test: [BATCH_TEST, 'does not seal a section whose move was cancelled since the batch began'],
+  }),
+  mutant('stop-forgets-an-unfinished-batch', {
+    rule: 'a planned move makes no uid jump: a stop releases every sealed section',
+    file: 'alloc/drain.ts',
+    from: 'sender.releaseSealed();',
+    to: '',
+    test: [BATCH_TEST, 'releases an unfinished batch before a stop ends'],
+  }),
   mutant('fallback-while-counters-arrive', {
     rule: 'a planned move makes no uid jump: a successor waits while counters keep arriving',
     file: 'alloc/handoff/receiver.ts',

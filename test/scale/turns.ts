@@ -2,11 +2,12 @@ import { SeqClient } from '../../src/client/client.js';
 import { DEFAULT_GEOMETRY, sectionCountOf } from '../../src/model/geometry.js';
 import { TestCluster } from '../jepsen/cluster.js';
 import { meteredPlace, type Turns, turnsIn } from '../jepsen/turns.js';
-import { pause } from '../jepsen/until.js';
+import { pause, until } from '../jepsen/until.js';
 
 const CALLS_PER_SECOND = 10_000;
+const LIMIT_MS = 30_000;
 const KEY_COUNT = 100_000;
-const KEYS_PER_SWEEP_CALL = 1_000;
+const SWEEP_BATCH = 1_000;
 /** Calls that a stalled load process does not make up for, because its burst would be the longest turn. */
 const BURST_MAX = 100;
 const SCRAPE_EVERY_MS = 1_000;
@@ -14,12 +15,16 @@ const RAISE_EVERY_MS = 250;
 /** Most of a first window, so that it makes a raise due. */
 const RAISING_RANGE = 9_000;
 const FIRST_KEY_SECTION = sectionCountOf(DEFAULT_GEOMETRY);
+/** The last section of uids is a busy one: all of its uids are in use, and it gets this share of the calls. */
+const BUSY_SHARE = 0.1;
+const BUSY_FIRST_UID = (FIRST_KEY_SECTION - 1) * DEFAULT_GEOMETRY.uidsPerSection;
+const BUSY_UID_COUNT = Number(DEFAULT_GEOMETRY.lastUid) + 1 - BUSY_FIRST_UID;
 
 /** The turns of each AllocSvr in one phase. */
 export type Phase = readonly ({ readonly name: string } & Turns)[];
 
 export interface TurnFigures {
-  /** The longest turn of any AllocSvr in CPU time: at rest, while one section moves, and while a node is drained and refilled. */
+  /** The longest turn of any AllocSvr in CPU time: at rest, while two sections move, and while a node is drained and refilled. */
   readonly restMs: number;
   readonly moveMs: number;
   readonly drainMs: number;
@@ -38,9 +43,11 @@ export async function measureTurns({ seconds, isTraced = false }: { readonly sec
     placeOf: (name) => (name.startsWith('alloc') ? meteredPlace({ isTraced }) : { host: '127.0.0.1' }),
   });
   try {
-    await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: 30_000 });
-    for (let at = 0; at < KEY_COUNT; at += KEYS_PER_SWEEP_CALL)
-      await client.nextManyKeys(Array.from({ length: KEYS_PER_SWEEP_CALL }, (_, offset) => keyAt(at + offset)));
+    await using client = await SeqClient.connect({ endpoints: cluster.endpoints, timeoutMs: LIMIT_MS });
+    for (let at = 0; at < KEY_COUNT; at += SWEEP_BATCH) {
+      const indexes = Array.from({ length: SWEEP_BATCH }, (_, offset) => at + offset);
+      await Promise.all([client.nextManyKeys(indexes.map(keyAt)), client.nextMany(indexes.map(busyUidAt))]);
+    }
     const phases = await underLoad({ cluster, client }, () => runPhases(cluster, seconds * 1_000));
     const longestOf = (phase: Phase): number => Math.max(...phase.map(({ longestCpuMs }) => longestCpuMs));
     return { restMs: longestOf(phases.rest), moveMs: longestOf(phases.move), drainMs: longestOf(phases.drain), phases };
@@ -63,11 +70,12 @@ async function runPhases(cluster: TestCluster, restMs: number): Promise<TurnFigu
     const { code, stderr } = await cluster.run(...line.split(' '), '--endpoints', cluster.storeEndpoints);
     if (code !== 0) throw new Error(`seqctl ${line} ended with ${code}: ${stderr}`);
   };
-  // Each AllocSvr sends the section once and receives it once.
+  // Each AllocSvr sends and receives the busy section and a key section.
   const moveAround = async (): Promise<void> => {
-    const owned = await Promise.all(allocNames.map((name) => cluster.sectionsOf(name, name)));
-    const owner = owned.findIndex((sections) => sections.some((section) => section === FIRST_KEY_SECTION));
-    for (const step of [1, 2, 3]) await seqctl(`section move ${FIRST_KEY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
+    const owned = await until('the owners are known', LIMIT_MS, () => Promise.all(allocNames.map((name) => cluster.sectionsOf(name, name))));
+    const owner = owned.findIndex((sections) => sections.some((section) => section === FIRST_KEY_SECTION - 1));
+    for (const step of [1, 2, 3])
+      await seqctl(`section move ${FIRST_KEY_SECTION - 1}..${FIRST_KEY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
   };
   await pause(restMs);
   const first = await measure(moveAround);
@@ -87,12 +95,12 @@ async function underLoad<Value>(
 ): Promise<Value> {
   const failed = new AbortController();
   const fail = (error: unknown): void => failed.abort(error);
-  const randomKey = () => client.key(keyAt(Math.floor(Math.random() * KEY_COUNT)));
+  const next = (index: number): Promise<bigint> => (Math.random() < BUSY_SHARE ? client.next(busyUidAt(index)) : client.key(keyAt(index)).next());
   let [calledUntilMs, scrapeCount, raiseCount] = [performance.now(), 0, 0];
   const call = (): void => {
     const count = Math.floor(((performance.now() - calledUntilMs) * CALLS_PER_SECOND) / 1_000);
     calledUntilMs += (count * 1_000) / CALLS_PER_SECOND;
-    for (let at = 0; at < Math.min(count, BURST_MAX); at++) randomKey().next().catch(fail);
+    for (let at = 0; at < Math.min(count, BURST_MAX); at++) next(Math.floor(Math.random() * KEY_COUNT)).catch(fail);
   };
   const scrape = async (): Promise<void> => {
     const response = await fetch(`http://${cluster.addressOf(cluster.allocNames[scrapeCount++ % 3]!, 'adminListen')}/metrics`);
@@ -110,6 +118,10 @@ async function underLoad<Value>(
   } finally {
     for (const timer of timers) clearInterval(timer);
   }
+}
+
+function busyUidAt(index: number): number {
+  return BUSY_FIRST_UID + (index % BUSY_UID_COUNT);
 }
 
 function keyAt(index: number): string {

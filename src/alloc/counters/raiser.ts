@@ -21,8 +21,8 @@ const RETRY_MAX_MS = 1_000;
 const REFUSED_RETRY_MS = 500;
 /** How often the rates are sampled and the hottest sections are determined. */
 const SAMPLE_EVERY_MS = 1_000;
-/** Sections sampled in one turn of the event loop, which takes a few milliseconds. */
-const SAMPLES_PER_TURN = 2_048;
+/** Sections sampled in one turn of the event loop, which takes under a millisecond. */
+const SAMPLES_PER_TURN = 256;
 
 interface RaiseRequest {
   readonly allocator: SectionAllocator;

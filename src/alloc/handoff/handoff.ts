@@ -13,7 +13,7 @@ import type { SectionAllocator } from '../counters/section-allocator.js';
 import type { AllocEvent } from '../events.js';
 import type { SectionHolds } from '../readers/stability.js';
 import type { SealedSection } from './holds.js';
-import { BATCH_SECTIONS_MAX, WORK_PER_TURN } from './limits.js';
+import { WORK_PER_TURN } from './limits.js';
 import { HandoffReceiver, type PullCounters } from './receiver.js';
 import { HandoffSender } from './sender.js';
 
@@ -29,8 +29,10 @@ interface HandoffCoordinatorOptions {
   readonly uidCountOf: (section: SectionId) => number;
   /** By default every section is a uid section. */
   readonly isKeySection?: (section: SectionId) => boolean;
-  /** Seals the allocators synchronously and starts to release them. */
-  readonly seal: (allocators: readonly SectionAllocator[]) => void;
+  /** Seals an allocator synchronously and passes its counters to the sender. */
+  readonly seal: (allocator: SectionAllocator) => void;
+  /** Starts to release sealed allocators. */
+  readonly release: (sealed: readonly SectionAllocator[]) => void;
   /** Called in the turn in which a section opens with counters that came with holds. */
   readonly installHolds?: (allocator: SectionAllocator, holds: SectionHolds) => void;
   /** Resolves when another batch may be sealed. By default it always may. */
@@ -77,12 +79,12 @@ export class HandoffCoordinator {
     const broken = new EventThrottle({ clock });
     this.sender = new HandoffSender({
       clock,
+      turns: this.#turns,
       // An unused section is opened only if it is leaving and was not given up, which is how short gaps move.
       allocatorOf: (section) => (sections.isLeaving(section) ? sections.get(section) : undefined),
       isLeavingTo: (section, allocId) => sections.isLeavingTo(section, allocId),
-      seal: (allocators) => {
-        if (allocators.length > 0) options.seal(allocators);
-      },
+      seal: options.seal,
+      release: options.release,
       waitForReleases: async () => options.waitForReleases?.(),
       isAwaited: (section) => this.isInstalling(section),
       onDropped: (sectionCount) => {
@@ -174,8 +176,8 @@ export class HandoffCoordinator {
   async #tryAll(sections: readonly SectionId[]): Promise<void> {
     const sinceMs = this.#options.clock.nowMs();
     this.#untriedCount += sections.length;
-    // Adopting a large table has used up this turn.
-    if (sections.length > BATCH_SECTIONS_MAX) await this.#turns.yield();
+    // Adopting the table has used up this turn.
+    if (sections.length > 0) await this.#turns.yield();
     for (const section of sections) {
       await this.#turns.admit();
       this.#untriedCount -= 1;

@@ -7,8 +7,8 @@ import type { TurnBudget } from '../../base/scheduler.js';
 export const BATCH_SECTIONS_MAX = 1_024;
 /** A batch has at least this many sections, however many counters they have. */
 export const BATCH_SECTIONS_MIN = 32;
-/** A batch ends early at this many bytes of counters, because sealing it may have to hash them all again in one turn. */
+/** A batch ends early at this many bytes of counters, because its sections pause while they may all be hashed again. */
 export const BATCH_BYTES = 1024 * 1024;
 
 /** How long copying, sealing or installing counters may run before calls and renewals get their turn. */
-export const WORK_PER_TURN: TurnBudget = { msPerTurn: 5 };
+export const WORK_PER_TURN: TurnBudget = { msPerTurn: 1 };

@@ -1,17 +1,17 @@
 import type { Clock } from '../../base/clock.js';
-import { FairQueue } from '../../base/scheduler.js';
+import type { FairQueue } from '../../base/scheduler.js';
 import type { AllocId, Epoch, SectionId } from '../../model/ids.js';
 import { keysIn, type SectionRange } from '../counters/owned-sections.js';
 import type { SectionAllocator } from '../counters/section-allocator.js';
 import { type SealedSection, sizeBytesOf } from './holds.js';
-import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN, WORK_PER_TURN } from './limits.js';
+import { BATCH_BYTES, BATCH_SECTIONS_MAX, BATCH_SECTIONS_MIN } from './limits.js';
 
 /** How long sealed counters stay available after the next epoch has begun and the last of them was fetched. */
 const KEEP_MS = 1_000;
-/** Approximate size of one message. */
-const CHUNK_BYTES = 64 * 1024;
-/** Approximate size of a trailer on the wire, without its holds. */
-const TRAILER_BYTES = 64;
+/** Approximate size of one message. The successor checks a message in one turn, which should take about a millisecond. */
+const CHUNK_BYTES = 16 * 1024;
+/** What a page or trailer counts beside its bytes, because its hash costs the successor as much as this many. */
+const ITEM_BYTES = 128;
 
 /** A successor's request for counters. */
 export interface Pull {
@@ -47,12 +47,16 @@ interface Copied {
 
 interface HandoffSenderOptions {
   readonly clock: Clock;
+  /** Spreads the work over turns of the event loop. */
+  readonly turns: FairQueue;
   /** Returns the allocator of an opened section, which may be sealed. */
   readonly allocatorOf: (section: SectionId) => SectionAllocator | undefined;
   /** Whether a planned move takes the section to `allocId`. */
   readonly isLeavingTo: (section: SectionId, allocId: AllocId) => boolean;
-  /** Seals the allocators synchronously and starts to release them. */
-  readonly seal: (allocators: readonly SectionAllocator[]) => void;
+  /** Seals an allocator synchronously and passes its counters to keep(). */
+  readonly seal: (allocator: SectionAllocator) => void;
+  /** Starts to release sealed allocators. */
+  readonly release: (sealed: readonly SectionAllocator[]) => void;
   /** Resolves when few enough sealed sections wait for their release that another batch may be sealed. */
   readonly waitForReleases?: () => Promise<void>;
   /** Whether this AllocSvr itself has yet to install the section's counters. */
@@ -62,8 +66,8 @@ interface HandoffSenderOptions {
 }
 
 /**
- * The owner's side of a handoff. For each batch of a pull, it copies the counters while still serving them, seals all
- * sections at once, and then sends the changed pages and the digest. It retains sealed counters for a while in case the
+ * The owner's side of a handoff. For each batch of a pull, it copies the counters while still serving them, seals the
+ * sections, releases them together, and then sends the changed pages and the digest. It retains sealed counters for a while in case the
  * successor's stream fails, and also offers the counters that a previous incarnation saved.
  */
 export class HandoffSender {
@@ -72,13 +76,15 @@ export class HandoffSender {
   readonly #kept = new Map<SectionId, Kept>();
   /** The retained sections whose next epoch has not begun. */
   readonly #unclaimed = new Map<SectionId, Kept>();
+  /** The sealed sections of unfinished batches. */
+  readonly #unreleased: SectionAllocator[] = [];
   #restoredCount = 0;
   /** Counts the sections that were fetched for the first time, to tell whether a successor is making progress. */
   #fetchedCount = 0;
 
   constructor(options: HandoffSenderOptions) {
     this.#options = options;
-    this.#turns = new FairQueue(options.clock, WORK_PER_TURN);
+    this.#turns = options.turns;
   }
 
   /** Counters that this incarnation sealed and that no successor has completely fetched yet. */
@@ -172,6 +178,11 @@ export class HandoffSender {
     return wanted;
   }
 
+  /** Starts to release the sections that pulls have sealed so far, without waiting for the rest of their batches. */
+  releaseSealed(): void {
+    this.#options.release(this.#unreleased.splice(0));
+  }
+
   async pull({ allocId, sections }: Pull, sink: Sink): Promise<void> {
     const writer = new ChunkWriter(sink, this.#turns, (sealed) => this.#markFetched(sealed));
     const live: Copied[] = [];
@@ -212,11 +223,17 @@ export class HandoffSender {
     for (const each of batch) {
       const { allocator } = each;
       // Check again after the waits, because the move may have been cancelled or the section lost.
-      if (allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId)) leaving.push(each);
-      else writer.refuse(allocator.section);
+      if (allocator.isOpen && this.#options.isLeavingTo(allocator.section, allocId)) {
+        // Seal with no await after the check. The counters are then final, so the pages sent next match the digest.
+        this.#options.seal(allocator);
+        this.#unreleased.push(allocator);
+        leaving.push(each);
+      } else writer.refuse(allocator.section);
+      await this.#turns.admit();
+      // Without its successor, the rest of the batch would only pause.
+      if (writer.sink.isCancelled()) break;
     }
-    // Seal with no await after the check. The counters are then final, so the pages sent next match the digest.
-    this.#options.seal(leaving.map(({ allocator }) => allocator));
+    this.releaseSealed();
     for (const { allocator, sent } of leaving) {
       // Only the retained copy has the holds.
       await writer.addSealed(this.take(allocator.section, allocator.epoch) ?? allocator.sealedCounters(), sent);
@@ -235,14 +252,14 @@ export class HandoffSender {
 
 /** Packs the pages, trailers and refusals of many sections into messages of about CHUNK_BYTES. */
 class ChunkWriter {
-  readonly #sink: Sink;
+  readonly sink: Sink;
   readonly #turns: FairQueue;
   readonly #onSent: (sealed: SealedSection) => void;
   #chunk = emptyChunk();
   #sizeBytes = 0;
 
   constructor(sink: Sink, turns: FairQueue, onSent: (sealed: SealedSection) => void) {
-    this.#sink = sink;
+    this.sink = sink;
     this.#turns = turns;
     this.#onSent = onSent;
   }
@@ -255,13 +272,13 @@ class ChunkWriter {
   ): Promise<number> {
     let sizeBytes = 0;
     for (const page of counters.touchedPages()) {
-      if (this.#sink.isCancelled()) break;
+      if (this.sink.isCancelled()) break;
       if (sent.has(page) && isSame(sent.get(page), counters.hashOf(page))) continue;
       const { bytes, hash } = counters.copyPage(page);
       sent.set(page, hash);
       this.#chunk.pages.push({ section, page, bytes, isSparse: counters.isSparse === true });
       sizeBytes += bytes.length;
-      this.#sizeBytes += bytes.length;
+      this.#sizeBytes += ITEM_BYTES + bytes.length;
       if (this.#sizeBytes >= CHUNK_BYTES) await this.flush();
     }
     return sizeBytes;
@@ -271,7 +288,7 @@ class ChunkWriter {
   async addSealed(sealed: SealedSection, sent: Map<number, Uint8Array>): Promise<void> {
     await this.addPages(sealed.section, sealed, sent);
     this.#chunk.sealed.push(sealed);
-    this.#sizeBytes += TRAILER_BYTES + sizeBytesOf(sealed.holds);
+    this.#sizeBytes += ITEM_BYTES + sizeBytesOf(sealed.holds);
     if (this.#sizeBytes >= CHUNK_BYTES) await this.flush();
   }
 
@@ -282,9 +299,9 @@ class ChunkWriter {
   async flush(): Promise<void> {
     const chunk = this.#chunk;
     [this.#chunk, this.#sizeBytes] = [emptyChunk(), 0];
-    if (chunk.pages.length + chunk.sealed.length + chunk.refused.length === 0 || this.#sink.isCancelled()) return;
-    await this.#sink.write(chunk);
-    if (!this.#sink.isCancelled()) for (const sealed of chunk.sealed) this.#onSent(sealed);
+    if (chunk.pages.length + chunk.sealed.length + chunk.refused.length === 0 || this.sink.isCancelled()) return;
+    await this.sink.write(chunk);
+    if (!this.sink.isCancelled()) for (const sealed of chunk.sealed) this.#onSent(sealed);
     await this.#turns.admit();
   }
 }

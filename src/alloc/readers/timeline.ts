@@ -109,8 +109,15 @@ export class Timeline {
    */
   bucketAfter(waitMs: number, now: Instant): Bucket {
     if (waitMs === 0) return LONG_AGO;
-    const at = this.#waits.findIndex((ended) => ended.endedAtMs + ended.waitMs >= now.monoMs + waitMs);
-    return at < 0 ? this.current : this.#lastExpired + 1 + at;
+    // A binary search, because a handoff brings hundreds of waits for each section.
+    let [low, at] = [0, this.#waits.length];
+    while (low < at) {
+      const middle = (low + at) >>> 1;
+      const ended = this.#waits[middle];
+      if (ended !== undefined && ended.endedAtMs + ended.waitMs >= now.monoMs + waitMs) at = middle;
+      else low = middle + 1;
+    }
+    return this.#lastExpired + 1 + at;
   }
 
   /** Adds the buckets that an older process would have, so that the short waits of a handoff stay short. */

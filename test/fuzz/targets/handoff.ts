@@ -71,6 +71,7 @@ export const handoff: Target = {
       pull: pullOver(poolOf(frames), { allocId: 'b', incarnation: 'b'.repeat(32) }),
       uidCountOf: () => UID_COUNT,
       seal: () => undefined,
+      release: () => undefined,
       saved: undefined,
     });
     sections.adopt([{ ...RUN, base, maxSeq: base, handoff: { epoch: EPOCH, digest, from: parseAllocId('a'), fromAddress: 'a:1' } }]);

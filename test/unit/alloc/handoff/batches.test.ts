@@ -54,7 +54,7 @@ describe('a handoff of many sections', () => {
     const sections = all.map((section) => ({ section: section as SectionId, epoch: 1 as Epoch, has: new Map() }));
     await a.node.sender.pull({ allocId: b.id, sections }, { write: async (chunk) => void chunks.push(chunk), isCancelled: () => false });
     expect(eventsOf(a, 'sectionsSealed').map(({ sectionCount }) => sectionCount)).to.deep.equal([BATCH_SECTIONS_MIN, BATCH_SECTIONS_MIN]);
-    expect(Math.max(...chunks.map(({ pages }) => pages.length))).to.equal(64);
+    expect(Math.max(...chunks.map(({ pages }) => pages.length))).to.equal(15);
   });
 
   for (const level of [2, 3]) {
@@ -84,7 +84,7 @@ describe('a handoff of many sections', () => {
     fixture.faults.delayMs = 10;
     moveAll();
     let rangeCount = 0;
-    for (let step = 0; step < 20; step++) {
+    for (let step = 0; step < 80; step++) {
       await fixture.clock.elapse(10);
       rangeCount = Math.max(rangeCount, fixture.state.table()!.runs.length);
     }
@@ -101,7 +101,7 @@ describe('a handoff of many sections', () => {
     a = await fixture.start('a', { file: true });
     fixture.faults.delayMs = INSTALL_LIMIT_MS / 2;
     fixture.assign(fixture.caller(b), ...all);
-    await fixture.clock.elapse(4 * INSTALL_LIMIT_MS);
+    await fixture.clock.elapse(8 * INSTALL_LIMIT_MS);
     expect(fixture.pulls.length).to.be.within(3, 6);
     expect(nextNumbersAt(b)).to.deep.equal([2n]);
     await fixture.clock.elapse(2_000);
@@ -128,6 +128,47 @@ describe('a handoff of many sections', () => {
     await fixture.clock.elapse(4_500);
     expect(fixture.clock.nowMs() - fixture.heardAtMs.get(a.incarnation)!).to.be.at.most(500);
     expect(fixture.next(a, 0)).to.equal('UNAVAILABLE');
+  });
+
+  describe('whose seals each take longer than a turn', () => {
+    const sealedAt = ({ node }: TestAlloc) => [...node.opened].filter(({ isOpen }) => !isOpen).map(({ section }) => section);
+
+    /** Moves all sections, and calls `between` when the first one is sealed and its turn is used up. */
+    async function moveSlowly(sectionCount: number, between: () => void): Promise<void> {
+      await start(sectionCount);
+      for (const allocator of a.node.opened) {
+        const seal = allocator.seal.bind(allocator);
+        allocator.seal = (how) => {
+          if (how?.handsOff) fixture.clock.stall(10);
+          if (how?.handsOff && allocator.section === 0) queueMicrotask(between);
+          return seal(how);
+        };
+      }
+      moveAll();
+      await fixture.clock.elapse(100);
+    }
+
+    it('serves the rest of a batch between its seals, and releases the batch in one request', async () => {
+      const served: unknown[] = [];
+      await moveSlowly(4, () => fixture.clock.defer(() => served.push(sealedAt(a), fixture.next(a, 3, { slot: 5 }))));
+      expect(served).to.deep.equal([[0], 2n]);
+      expect(fixture.releases.map(({ length }) => length)).to.deep.equal([4]);
+      expect(all.map((section) => fixture.next(b, section, { slot: 5 }))).to.deep.equal([2n, 2n, 2n, 3n]);
+    });
+
+    it('does not seal a section whose move was cancelled since the batch began', async () => {
+      await moveSlowly(4, () => fixture.planMove(fixture.caller(a), 3));
+      expect([a, b].map((alloc) => fixture.next(alloc, 3, { slot: 5 }))).to.deep.equal([2n, 'NOT_OWNER']);
+      expect(fixture.next(b, 2, { slot: 5 })).to.equal(2n);
+    });
+
+    it('releases an unfinished batch before a stop ends', async () => {
+      await moveSlowly(1, () => {
+        fixture.successorCount = 0;
+        void a.node.drain({ withinMs: 20_000 }).then(() => fixture.crash(a));
+      });
+      expect([a.isUp, nextNumbersAt(b)]).to.deep.equal([false, [2n]]);
+    });
   });
 
   describe('that does not finish', () => {
