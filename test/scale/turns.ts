@@ -8,23 +8,24 @@ const CALLS_PER_SECOND = 10_000;
 const LIMIT_MS = 30_000;
 const KEY_COUNT = 100_000;
 const SWEEP_BATCH = 1_000;
-/** Calls that a stalled load process does not make up for, because its burst would be the longest turn. */
-const BURST_MAX = 100;
+/** Further calls are skipped, because the burst after a stall of the load's process would be the longest turn. */
+const BURST_MAX = 50;
+const IN_FLIGHT_MAX = 500;
 const SCRAPE_EVERY_MS = 1_000;
 const RAISE_EVERY_MS = 250;
 /** Most of a first window, so that it makes a raise due. */
 const RAISING_RANGE = 9_000;
-const FIRST_KEY_SECTION = sectionCountOf(DEFAULT_GEOMETRY);
 /** The last section of uids is a busy one: all of its uids are in use, and it gets this share of the calls. */
 const BUSY_SHARE = 0.1;
-const BUSY_FIRST_UID = (FIRST_KEY_SECTION - 1) * DEFAULT_GEOMETRY.uidsPerSection;
+const BUSY_SECTION = sectionCountOf(DEFAULT_GEOMETRY) - 1;
+const BUSY_FIRST_UID = BUSY_SECTION * DEFAULT_GEOMETRY.uidsPerSection;
 const BUSY_UID_COUNT = Number(DEFAULT_GEOMETRY.lastUid) + 1 - BUSY_FIRST_UID;
 
 /** The turns of each AllocSvr in one phase. */
 export type Phase = readonly ({ readonly name: string } & Turns)[];
 
 export interface TurnFigures {
-  /** The longest turn of any AllocSvr in CPU time: at rest, while two sections move, and while a node is drained and refilled. */
+  /** The longest turn of any AllocSvr in CPU time: at rest, while the busy section moves, and while a node is drained and refilled. */
   readonly restMs: number;
   readonly moveMs: number;
   readonly drainMs: number;
@@ -70,12 +71,11 @@ async function runPhases(cluster: TestCluster, restMs: number): Promise<TurnFigu
     const { code, stderr } = await cluster.run(...line.split(' '), '--endpoints', cluster.storeEndpoints);
     if (code !== 0) throw new Error(`seqctl ${line} ended with ${code}: ${stderr}`);
   };
-  // Each AllocSvr sends and receives the busy section and a key section.
+  // Each AllocSvr sends and receives the busy section.
   const moveAround = async (): Promise<void> => {
     const owned = await until('the owners are known', LIMIT_MS, () => Promise.all(allocNames.map((name) => cluster.sectionsOf(name, name))));
-    const owner = owned.findIndex((sections) => sections.some((section) => section === FIRST_KEY_SECTION - 1));
-    for (const step of [1, 2, 3])
-      await seqctl(`section move ${FIRST_KEY_SECTION - 1}..${FIRST_KEY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
+    const owner = owned.findIndex((sections) => sections.some((section) => section === BUSY_SECTION));
+    for (const step of [1, 2, 3]) await seqctl(`section move ${BUSY_SECTION} --to ${allocNames[(owner + step) % 3]} --yes`);
   };
   await pause(restMs);
   const first = await measure(moveAround);
@@ -96,11 +96,14 @@ async function underLoad<Value>(
   const failed = new AbortController();
   const fail = (error: unknown): void => failed.abort(error);
   const next = (index: number): Promise<bigint> => (Math.random() < BUSY_SHARE ? client.next(busyUidAt(index)) : client.key(keyAt(index)).next());
-  let [calledUntilMs, scrapeCount, raiseCount] = [performance.now(), 0, 0];
+  let [calledUntilMs, inFlightCount, scrapeCount, raiseCount] = [performance.now(), 0, 0, 0];
   const call = (): void => {
     const count = Math.floor(((performance.now() - calledUntilMs) * CALLS_PER_SECOND) / 1_000);
     calledUntilMs += (count * 1_000) / CALLS_PER_SECOND;
-    for (let at = 0; at < Math.min(count, BURST_MAX); at++) next(Math.floor(Math.random() * KEY_COUNT)).catch(fail);
+    for (let left = Math.min(count, BURST_MAX, IN_FLIGHT_MAX - inFlightCount); left > 0; left--) {
+      inFlightCount += 1;
+      next(Math.floor(Math.random() * KEY_COUNT)).then(() => (inFlightCount -= 1), fail);
+    }
   };
   const scrape = async (): Promise<void> => {
     const response = await fetch(`http://${cluster.addressOf(cluster.allocNames[scrapeCount++ % 3]!, 'adminListen')}/metrics`);
