@@ -18,6 +18,7 @@ const TASKS = {
   'test:matrix': runMatrix,
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
+  'test:procedures': () => runHere(join(root, 'node_modules', 'mocha', 'bin', 'mocha.js'), [built('deploy/procedures.long'), ...args]),
   'docs:api': apiDocs,
   bench: () => runHere(built('bench/main')),
   readers: () => runHere(built('jepsen/readers/main')),

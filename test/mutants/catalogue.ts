@@ -6,6 +6,7 @@ import { CLI_MUTANTS } from './cli-mutants.js';
 import { CLIENT_MUTANTS } from './client-mutants.js';
 import { CONSOLE_MUTANTS } from './console-mutants.js';
 import { DAEMON_MUTANTS } from './daemon-mutants.js';
+import { STOP_MUTANTS } from './stop-mutants.js';
 import { GATEWAY_MUTANTS } from './gateway-mutants.js';
 import { HANDOFF_MUTANTS } from './handoff-mutants.js';
 import { IDENTITY_MUTANTS } from './identity-mutants.js';
@@ -32,6 +33,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CLIENT_MUTANTS,
   ...CONSOLE_MUTANTS,
   ...DAEMON_MUTANTS,
+  ...STOP_MUTANTS,
   ...GATEWAY_MUTANTS,
   ...HANDOFF_MUTANTS,
   ...IDENTITY_MUTANTS,

@@ -1,0 +1,43 @@
+import { type Mutant, mutant } from './mutant.js';
+
+const FILE = 'cli/stop-check.ts';
+const TEST = 'cli/stop-check.test.ts';
+
+/** Seeded bugs in `seqctl cluster can-stop`. */
+export const STOP_MUTANTS: readonly Mutant[] = [
+  mutant('stop-loses-quorum', {
+    rule: 'a store may stop only if a majority of the voters stays',
+    file: FILE,
+    from: 'Math.floor(voters.length / 2) + 1',
+    to: 'Math.ceil(voters.length / 2)',
+    test: [TEST, 'two voters'],
+  }),
+  mutant('stop-trusts-old-activity', {
+    rule: 'a restarted store counts only once it follows the leader again',
+    file: FILE,
+    from: '!follows || !isActive',
+    to: '!isActive',
+    test: [TEST, 'has restarted before the leader noticed'],
+  }),
+  mutant('stop-trusts-former-incarnation', {
+    rule: 'a restarted AllocSvr counts only once the leader knows its incarnation',
+    file: FILE,
+    from: 'own.incarnation !== alloc.incarnation',
+    to: 'false',
+    test: [TEST, 'has not registered'],
+  }),
+  mutant('stop-forgets-crashed-worker', {
+    rule: 'only a removed AllocSvr is not expected back',
+    file: FILE,
+    from: 'removed.has(alloc.id)',
+    to: "alloc.state === 'gone'",
+    test: [TEST, 'a supervisor has reported a crash'],
+  }),
+  mutant('stop-takes-unreachable-for-down', {
+    rule: 'a node that seqctl cannot reach may still serve',
+    file: FILE,
+    from: 'own === undefined && isSilent',
+    to: 'own === undefined',
+    test: [TEST, 'only the leader reaches the only AllocSvr'],
+  }),
+];
