@@ -7,9 +7,10 @@ import { metricOf, type OurProtocol, serverOf, startCluster, untilKeysSpread } f
 import { cpuMicrosOfAll, type Server } from './servers/server.js';
 import type { Stage } from './stage.js';
 
-/** V8 optimizes after a number of calls, however long they take. */
-const WARM_UP_CALLS = 100_000;
-const WARM_UP_RUNS_MAX = 8;
+/** V8 optimizes after a number of calls, however long they take. Our own protocol has the most code to compile, at both ends. */
+const WARM_UP = { seqsvr: { calls: 150_000, secondsMax: 10 }, other: { calls: 60_000, secondsMax: 5 } };
+/** Node clients run this long before each measurement, because their processes have been idle since the last round. */
+const LEAD_IN_SECONDS = 0.2;
 
 /** Clients × callers of each. */
 export const SHAPES = [
@@ -154,8 +155,9 @@ async function warmUp(started: readonly Started[]): Promise<void> {
   const callCounts = new Map<string, number>();
   for (const { server, generator } of started.toSorted((one, other) => other.generator.pids.length - one.generator.pids.length)) {
     const port = server.addresses.join();
+    const { calls, secondsMax } = WARM_UP[server.protocol === 'seqsvr' ? 'seqsvr' : 'other'];
     let callCount = callCounts.get(port) ?? 0;
-    for (let runs = 0; runs === 0 || (runs < WARM_UP_RUNS_MAX && callCount < WARM_UP_CALLS); runs += 1) callCount += await generator.run(1);
+    for (let runs = 0; runs === 0 || (runs < secondsMax && callCount < calls); runs += 1) callCount += await generator.run(1);
     callCounts.set(port, callCount);
   }
 }
@@ -169,6 +171,7 @@ async function measure({ pids, gatewayPid, frameCount }: Server, generator: Gene
     atMs: performance.now(),
   });
   const framesBefore = await frameCount?.();
+  const leadInCount = generator.pids.length === 0 ? 0 : await generator.run(LEAD_IN_SECONDS);
   const before = read();
   const callCount = await generator.run(seconds);
   const after = read();
@@ -179,7 +182,7 @@ async function measure({ pids, gatewayPid, frameCount }: Server, generator: Gene
     serverUs: perCall('serverUs'),
     ...(gatewayPid !== undefined && { gatewayUs: perCall('gatewayUs') }),
     ...(generator.pids.length > 0 && { clientUs: perCall('clientUs') }),
-    ...(frames > 0 && { callsPerFrame: callCount / frames }),
+    ...(frames > 0 && { callsPerFrame: (leadInCount + callCount) / frames }),
   };
 }
 

@@ -16,7 +16,7 @@ import { measureWire } from './wire/latency.js';
 const EXIT_USAGE = 2;
 const EXIT_INTERRUPTED = 130;
 /** The turns are watched at rest for this many times the length of a round. */
-const TURNS_LENGTH_FACTOR = 5;
+const TURNS_LENGTH_FACTOR = 6;
 
 /** Each step has servers of its own, and runs if one of its parts is selected. */
 const STEPS: readonly (readonly [readonly Part[], (stage: Stage) => Promise<void>])[] = [

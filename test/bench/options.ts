@@ -15,6 +15,7 @@ export interface BenchOptions {
 }
 
 const ROUNDS = 3;
+const SECONDS = 0.75;
 const ROUNDS_MAX = 20;
 /** A capture of the wire must fit into memory. */
 const SECONDS_MAX = 10;
@@ -30,7 +31,7 @@ export const USAGE = `usage: npm run bench [-- OPTION...]
                      connections, memory, growth: idle connections, a counter, ten times the size
   --allocs 1|3       only the loads on one AllocSvr, or only those on three
   --rounds N         how often each load is measured (default ${ROUNDS})
-  --seconds S        the length of one measurement (default 1)
+  --seconds S        the length of one measurement (default ${SECONDS})
   --quick            one round, and without --only just ${SHAPES.join(', ')}
   --json FILE        writes every round there
 The exit code is 0 if everything was measured, whether or not the goals are met; 1 if something was not; 2 for a bad option.`;
@@ -44,7 +45,7 @@ export function parseOptions(args: readonly string[]): BenchOptions | undefined 
   });
   if (values.help) return undefined;
   const rounds = Number(values.rounds ?? (values.quick ? 1 : ROUNDS));
-  const seconds = Number(values.seconds ?? 1);
+  const seconds = Number(values.seconds ?? SECONDS);
   if (!Number.isInteger(rounds) || rounds < 1 || rounds > ROUNDS_MAX)
     throw new Error(`--rounds must be a whole number in [1, ${ROUNDS_MAX}], got ${values.rounds}`);
   if (!(seconds >= 0.1 && seconds <= SECONDS_MAX)) throw new Error(`--seconds must be in [0.1, ${SECONDS_MAX}], got ${values.seconds}`);

@@ -18,7 +18,7 @@ import { segmentsOf } from './segments.js';
 /** Calls a second. They arrive evenly, each in a frame of its own. */
 export const WIRE_RATES = [2_000, 10_000] as const;
 /** A round on the wire is this many times as long as other rounds, because a percentile needs many calls. */
-const LENGTH_FACTOR = 3;
+const LENGTH_FACTOR = 4;
 const WARM_UP = { ratePerSecond: 10_000, seconds: 3, warmUpSeconds: 0 };
 const LEAD_IN_SECONDS = 0.2;
 
