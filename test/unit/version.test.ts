@@ -7,6 +7,7 @@ const NAMED: readonly { readonly file: string; readonly pattern: RegExp }[] = [
   { file: 'README.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
   { file: 'docs/install.md', pattern: /seqsvr-(\d[\w.-]*)\.tgz/g },
   { file: 'deploy/k8s/overlays/prod/kustomization.yaml', pattern: /name: seqsvr,.*newTag: ([\w.-]+)/g },
+  { file: 'deploy/helm/seqsvr/Chart.yaml', pattern: /^(?:version|appVersion): (.+)/gm },
 ];
 
 describe('the version of package.json', () => {

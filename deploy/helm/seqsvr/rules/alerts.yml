@@ -1,7 +1,7 @@
 # Copied from deploy/prometheus by scripts/chart-copies.mjs.
 # Alerts on seqsvr's own metrics (OPERATIONS.md, "Metrics and probes"). Load recording.yml too. severity is critical (numbers
 # do not flow, or may be wrong: wake somebody), warning (look at it today) or info. runbook_url is a place in this package:
-# put the address in front of it at which your people read it.
+# put the address in front of it at which your people read it. Give the targets of each cluster their own label `set`.
 groups:
   - name: seqsvr-quorum
     rules:
@@ -14,6 +14,19 @@ groups:
           description: No alert of this file can fire for what is not scraped.
           runbook_url: docs/runbooks.md#seqsvrnotscraped
 
+      # Service discovery drops the target of a deleted pod, so `up` disappears instead of turning 0. Only history knows
+      # a set that has vanished. If there is not even history, the alert has no labels.
+      - alert: SeqsvrNodesVanished
+        expr: |
+          (group by (set, job) (max_over_time(up{job=~"seqsvr-(store|alloc)"}[1d])) unless on (set, job) up{job=~"seqsvr-(store|alloc)"})
+            or absent_over_time(up{job=~"seqsvr-(store|alloc)"}[1d])
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: All targets {{ or $labels.job "of seqsvr" }} of set '{{ $labels.set }}' have vanished
+          description: Their pods or processes are gone, or service discovery is broken. Other alerts cannot fire for them.
+          runbook_url: docs/runbooks.md#seqsvrnodesvanished
+
       - alert: SeqsvrNoLeader
         expr: max by (set) (seqsvr_raft_has_leader) == 0
         for: 1m
@@ -23,8 +36,11 @@ groups:
           description: Leases cannot be renewed and max_seq cannot be raised. Numbers stop when leases end.
           runbook_url: docs/runbooks.md#seqsvrnoleader
 
+      # The stores' own member count includes those whose targets have vanished.
       - alert: SeqsvrInsufficientStores
-        expr: sum by (set) (up{job="seqsvr-store"}) < (count by (set) (up{job="seqsvr-store"}) + 1) / 2
+        expr: |
+          sum by (set) (up{job="seqsvr-store"}) < (count by (set) (up{job="seqsvr-store"}) + 1) / 2
+            or sum by (set) (up{job="seqsvr-store"}) < (max by (set) (seqsvr_raft_members) + 1) / 2
         for: 3m
         labels: { severity: critical }
         annotations:
@@ -221,6 +237,19 @@ groups:
           description: Others serve its sections, each with more to do.
           runbook_url: docs/runbooks.md#seqsvrallocdown
 
+      # The stores count an AllocSvr that stopped cleanly as draining, and one that crashed as joined.
+      - alert: SeqsvrAllocAbsent
+        expr: |
+          max by (set) (seqsvr_arbiter_allocs{state="draining"} and on (set, instance) seqsvr_arbiter_active == 1) > 0
+            or max by (set) (seqsvr_arbiter_allocs{state="joined"} and on (set, instance) seqsvr_arbiter_active == 1)
+              > count by (set) (up{job="seqsvr-alloc"})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: An AllocSvr of set '{{ $labels.set }}' is absent or drained
+          description: The set has less redundancy. 'seqctl cluster status' names the AllocSvr.
+          runbook_url: docs/runbooks.md#seqsvrallocabsent
+
       - alert: SeqsvrRouteChurn
         expr: max by (set) (changes(seqsvr_route_version[15m])) > 20
         for: 15m
@@ -265,6 +294,27 @@ groups:
           summary: The arbiter of set '{{ $labels.set }}' is blocked and reassigns no sections
           description: Too many AllocSvrs fell silent at once, or a store of release 0.1.0 is paused. 'seqctl arbiter status' says which.
           runbook_url: docs/runbooks.md#seqsvrarbiterheld
+
+  - name: seqsvr-gateways
+    rules:
+      # A set that had no gateway for a day needs none.
+      - alert: SeqsvrNoGateway
+        expr: group by (set) (max_over_time(up{job="seqsvr-gateway"}[1d])) unless on (set) seqsvr_gateway_cluster_reachable == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No gateway of set '{{ $labels.set }}' serves
+          description: They are down, have vanished, or cannot reach the cluster. Every call through a gateway fails.
+          runbook_url: docs/runbooks.md#seqsvrnogateway
+
+      - alert: SeqsvrGatewayDown
+        expr: up{job="seqsvr-gateway"} == 0 or seqsvr_gateway_cluster_reachable == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Gateway {{ $labels.instance }} cannot be scraped, or cannot reach the cluster
+          description: Its callers need another gateway.
+          runbook_url: docs/runbooks.md#seqsvrnogateway
 
   - name: seqsvr-leases
     rules:

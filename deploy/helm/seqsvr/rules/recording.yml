@@ -1,6 +1,6 @@
 # Copied from deploy/prometheus by scripts/chart-copies.mjs.
 # What dashboards and alerts ask again and again, computed once. Scrape StoreSvrs as job="seqsvr-store" and AllocSvrs as
-# job="seqsvr-alloc"; where one Prometheus sees several sets, a label `set` on the targets keeps them apart.
+# job="seqsvr-alloc", and gateways as job="seqsvr-gateway". The label `set` on the targets must differ for each cluster.
 groups:
   - name: seqsvr-recording
     rules:

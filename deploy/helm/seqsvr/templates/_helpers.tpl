@@ -37,10 +37,10 @@ name: {{ include "seqsvr.name" (first .) }}{{ with last . }}-{{ . }}{{ end }}
 namespace: {{ quote (first .).Release.Namespace }}
 {{- end }}
 
-{{/* The cluster id and initial stores of the running release, as YAML. Empty at an install and under `helm template`. */}}
+{{/* The cluster id and store counts of the running release, as YAML. Empty at an install and under `helm template`. */}}
 {{- define "seqsvr.installed" -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-store" (include "seqsvr.name" .)) -}}
-{{ (first .spec.volumeClaimTemplates).metadata.annotations | toYaml }}
+{{ merge (dict "replicas" .spec.replicas) (first .spec.volumeClaimTemplates).metadata.annotations | toYaml }}
 {{- end -}}
 {{- end }}
 

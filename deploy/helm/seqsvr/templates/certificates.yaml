@@ -17,8 +17,8 @@ spec:
   commonName: {{ .name }}
   uris: ['seqsvr://{{ .role }}/{{ .name }}']
   {{- if .hosts }}
-  dnsNames: {{ append $names "localhost" | toJson }}
-  ipAddresses: {{ append $addresses "127.0.0.1" | toJson }}
+  dnsNames: {{ append $names "localhost" | uniq | toJson }}
+  ipAddresses: {{ append $addresses "127.0.0.1" | uniq | toJson }}
   {{- end }}
   usages: [digital signature, client auth{{ if .hosts }}, server auth{{ end }}]
   privateKey: { algorithm: ECDSA, size: 256, rotationPolicy: Always }
@@ -61,6 +61,9 @@ spec:
 {{- $suffixes := list "" (print "." .Release.Namespace) (print "." .Release.Namespace ".svc") (print "." (include "seqsvr.domain" .)) }}
 {{- $entry := list }}
 {{- $gateway := .Values.gateway.hosts | default list }}
+{{- with .Values.gateway.advertise }}
+{{- $gateway = append $gateway (regexReplaceAll ":[0-9]+$" . "" | trimAll "[]") }}
+{{- end }}
 {{- range $suffixes }}
 {{- $entry = append $entry (print $name .) }}
 {{- $gateway = append $gateway (print $name "-gateway" .) }}

@@ -16,6 +16,9 @@
 {{- if ne $initial (get . "seqsvr/initial-stores") }}
 {{- fail (printf "store.initialReplicas cannot change: the release has %s, got %s" (get . "seqsvr/initial-stores") $initial) }}
 {{- end }}
+{{- if le (mul 2 $.Values.store.replicas) (int .replicas) }}
+{{- fail (printf "store.replicas must be a majority of the %v running stores, got %v: if you have removed the other members, run `kubectl scale` first" .replicas $.Values.store.replicas) }}
+{{- end }}
 {{- end }}
 {{- if le (mul 2 .Values.store.replicas) (int $initial) }}
 {{- fail (printf "store.replicas must be a majority of the %s initial stores, got %v" $initial .Values.store.replicas) }}
