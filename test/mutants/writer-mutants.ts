@@ -27,7 +27,7 @@ export const WRITER_MUTANTS: readonly Mutant[] = [
     rule: 'the time counts from the first send',
     file: 'client/writer.ts',
     from: 'const deadline = this.#beginStoring(',
-    to: 'round.askedAt = clock.now(); const deadline = this.#beginStoring(',
+    to: 'round.askedAt = this.#options.clock.now(); const deadline = this.#beginStoring(',
     test: ['client/counter.test.ts', 'measures the timeout from the first send'],
   }),
   mutant('client-write-trusts-one-clock', {
