@@ -19,6 +19,7 @@ const TASKS = {
   'test:security': () => runHere(built('security/main')),
   'test:clients': () => runHere(built('clients/main')),
   'test:procedures': () => runHere(join(root, 'node_modules', 'mocha', 'bin', 'mocha.js'), [built('deploy/procedures.long'), ...args]),
+  'test:kubernetes': () => runHere(built('kubernetes/main')),
   'docs:api': apiDocs,
   bench: () => runHere(built('bench/main')),
   readers: () => runHere(built('jepsen/readers/main')),

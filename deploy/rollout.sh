@@ -1,0 +1,110 @@
+#!/bin/sh
+# Replaces the stores and AllocSvrs whose pods are older than their StatefulSet, one at a time, and stops at the first that does not return.
+# Run it after `helm upgrade`, `helm rollback` or `kubectl apply`. It is safe to interrupt and to run again. See docs/kubernetes.md.
+set -eu
+
+usage() {
+  cat >&2 <<USAGE
+usage: $0 [--rollback] [--timeout SECONDS] NAMESPACE [RELEASE]
+  --rollback  replace the AllocSvrs before the stores
+  --timeout   the limit of each wait; default 600
+  RELEASE     the Helm release, if the namespace has several
+USAGE
+  exit 2
+}
+
+main() {
+  roles='store alloc'
+  timeout=600
+  while [ $# -gt 0 ]; do
+    case $1 in
+      --rollback) roles='alloc store' ;;
+      --timeout) [ $# -gt 1 ] || usage; timeout=$2; shift ;;
+      -*) usage ;;
+      *) break ;;
+    esac
+    shift
+  done
+  case $timeout in '' | 0* | *[!0-9]*) usage ;; esac
+  case $#:${2:-} in 1: | 2:[!-]*) ;; *) usage ;; esac
+  namespace=$1
+  selector="app.kubernetes.io/name=seqsvr${2:+,app.kubernetes.io/instance=$2},app.kubernetes.io/component"
+
+  operator=$(the deployment seqctl)
+  kube rollout status "$operator" --timeout "${timeout}s" > /dev/null
+  leader=$(seqctl leader show -o json | sed -n 's/.*"name": *"\([^"]*\)".*/\1/p')
+  plan=$(for role in $roles; do plan "$role"; done)
+
+  # No other node may stop while one is down, so those go first.
+  for pod in $(planned down); do replace "$pod" down; done
+  for role in $roles; do
+    for pod in $(planned "$role") $(planned "$role-leader"); do replace "$pod" "$role"; done
+  done
+  for pod in $(planned current-down); do await "$pod"; done
+  echo 'All stores and AllocSvrs are up to date.'
+}
+
+kube() { kubectl --namespace "$namespace" "$@"; }
+seqctl() { kube exec "$operator" -- seqctl "$@"; }
+planned() { echo "$plan" | sed -n "s/^$1 //p"; }
+
+fail() {
+  echo "The rollout has stopped: $*." >&2
+  exit 1
+}
+
+# Arguments: KIND COMPONENT. Prints the only such object.
+the() {
+  found=$(kube get "$1" --selector "$selector=$2" --output name) || exit 1
+  [ "$(echo "$found" | grep -c .)" -eq 1 ] || fail "expected one $1 with the labels $selector=$2 in $namespace, found: ${found:-none}"
+  echo "$found"
+}
+
+# Argument: ROLE. Prints a line "GROUP POD" for each pod that is outdated or not ready.
+plan() {
+  owner=$(the statefulset "$1") || exit 1
+  generation=$(kube get "$owner" --output 'jsonpath={.metadata.generation}') || exit 1
+  kube wait "$owner" --for "jsonpath={.status.observedGeneration}=$generation" --timeout "${timeout}s" > /dev/null || exit 1
+  wanted=$(kube get "$owner" --output 'jsonpath={.status.updateRevision}') || exit 1
+  fields='{.metadata.name} {.metadata.labels.controller-revision-hash} {.status.conditions[?(@.type=="Ready")].status}'
+  pods=$(kube get pods --selector "$selector=$1" --output "jsonpath={range .items[*]}$fields{\"\\n\"}{end}") || exit 1
+  [ -n "$pods" ] || return 0
+  echo "$pods" | while read -r pod revision ready; do
+    case $revision:$ready:$pod in
+      "$wanted":True:*) ;;
+      "$wanted":*) echo "current-down $pod" ;;
+      *:True:"$leader") echo "$1-leader $pod" ;;
+      *:True:*) echo "$1 $pod" ;;
+      *) echo "down $pod" ;;
+    esac
+  done
+}
+
+# Arguments: POD GROUP.
+replace() {
+  echo "Replacing $1"
+  seqctl cluster can-stop "$1" --wait --timeout "${timeout}s" || fail "$1 may not stop now"
+  # A stop alone allows 20 s, which can be too short for many sections. The restart ends the drain.
+  if [ "$2" = alloc ]; then seqctl alloc drain "$1" --timeout "${timeout}s" || fail "$1 is still draining"; fi
+  kube delete pod "$1" --ignore-not-found --timeout "${timeout}s" || fail "$1 has not ended"
+  await "$1"
+}
+
+# Argument: POD. Waits until it is ready, and gives up early if it keeps crashing.
+await() {
+  deadline=$(($(date +%s) + timeout))
+  fields='{.status.conditions[?(@.type=="Ready")].status}:{.status.containerStatuses[0].restartCount}:{.status.containerStatuses[0].state.running}'
+  while [ "$(date +%s)" -le "$deadline" ]; do
+    case $(kube get pod "$1" --ignore-not-found --output "jsonpath=$fields") in
+      True:*) return ;;
+      *:[1-9]*:)
+        kube logs "$1" --tail 20 >&2 || true
+        fail "$1 keeps crashing"
+        ;;
+    esac
+    sleep 1
+  done
+  fail "$1 is not ready after $timeout s"
+}
+
+main "$@"

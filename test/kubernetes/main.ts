@@ -1,0 +1,76 @@
+import { spawn, spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { parseArgs } from 'node:util';
+import { messageOf } from '../../src/base/errors.js';
+import { releasedProgram, sourceOf } from '../compat/released.js';
+import { hasTool } from '../deploy/tools.js';
+import { projectRoot } from '../project-root.js';
+import { exitCodeOf } from './cluster/container.js';
+import { LOGS_VARIABLE, PREVIOUS, SHORT_VARIABLE } from './settings.js';
+
+const USAGE = `npm run test:kubernetes -- [--only TEXT | --short] [--keep-logs]
+
+Runs the procedures of the Kubernetes pages under load, on a real control plane whose pods are local processes.
+  --only       the cases whose names contain this text; may be repeated. Default: all
+  --short      what the CI gate runs: the installation, and a bad config with its rollback
+  --keep-logs  keep the logs after a success too
+  --help       this`;
+
+const KUBERNETES_TOOLS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-proxy', 'kubectl', 'helm'];
+const TOOLS = [...KUBERNETES_TOOLS, 'ip', 'nft', 'unshare', 'nsenter', 'setpriv', 'chroot', 'openssl'];
+/** The suite sees no network but its own, and its processes and mounts end with it. */
+const ISOLATION = ['--net', '--mount', '--pid', '--mount-proc', '--kill-child'];
+const SHORT_CASES = ['installs', 'bad config at the first alloc'];
+
+/** Returns the exit code. */
+async function main(args: readonly string[]): Promise<number> {
+  const flag = { type: 'boolean', default: false } as const;
+  const { values } = parseArgs({
+    args: [...args],
+    options: { only: { type: 'string', multiple: true }, short: flag, 'keep-logs': flag, help: flag },
+  });
+  if (values.help) {
+    console.log(USAGE);
+    return 0;
+  }
+  if (values.short && values.only !== undefined) throw new Error('give either --short or --only');
+  const missing = whatIsMissing();
+  if (missing !== undefined) {
+    console.log(`skipped: the Kubernetes suite needs ${missing}`);
+    return 0;
+  }
+  // The build needs a registry, which the suite cannot reach.
+  if (!values.short) await releasedProgram(sourceOf(PREVIOUS));
+
+  const logs = mkdtempSync(join(tmpdir(), 'seqsvr-kubernetes-'));
+  const texts = values.short ? SHORT_CASES : values.only;
+  const selection = texts === undefined ? [] : ['--grep', texts.map((text) => text.replaceAll(/[^\w ]/g, String.raw`\$&`)).join('|')];
+  const flags = ['--reporter', './test/compat/reporter.mjs', '--exit', '--fail-zero', ...selection];
+  const mocha = [process.execPath, '--enable-source-maps', 'node_modules/mocha/bin/mocha.js', 'dist/test/kubernetes/*.kube.js', ...flags];
+  const env = { ...process.env, [LOGS_VARIABLE]: logs, [SHORT_VARIABLE]: `${values.short}` };
+  const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...ISOLATION, ...mocha], { cwd: projectRoot, stdio: 'inherit', env });
+  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => child.kill('SIGKILL'));
+  const code = await exitCodeOf(child);
+  if (code === 0 && !values['keep-logs']) rmSync(logs, { recursive: true });
+  else console.error(`The logs are in ${logs}`);
+  return code;
+}
+
+function whatIsMissing(): string | undefined {
+  if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'root on Linux';
+  const absent = TOOLS.filter((tool) => !hasTool(tool));
+  if (absent.length > 0) return `${absent.join(', ')} on the PATH (see docs/kubernetes.md)`;
+  const nat = 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; }; add rule ip t c ct state new dnat to 10.0.0.1';
+  const trial = spawnSync('unshare', [...ISOLATION, 'nft', nat], { encoding: 'utf8' });
+  return trial.status === 0 ? undefined : `the right to create namespaces, and a kernel with NAT: ${trial.stderr.trim()}`;
+}
+
+main(process.argv.slice(2)).then(
+  (code) => process.exit(code),
+  (error: unknown) => {
+    console.error(`${messageOf(error)}\n\n${USAGE}`);
+    process.exit(2);
+  },
+);
