@@ -13,7 +13,6 @@ const OLD_READER_DELAY_MAX_MS = 13_000;
 /** `npm run test:procedures`. Every node has default settings. The limit of a second for readers needs a quiet machine. */
 describe("the manual's procedures under load", function () {
   this.timeout(600_000);
-  this.bail(true);
   let roll: Roll;
 
   before(async () => {
@@ -77,7 +76,6 @@ describeEachRelease(
   "the manual's procedures under load",
   function (release) {
     this.timeout(600_000);
-    this.bail(true);
     let older: Roll | undefined;
 
     before(async function () {
