@@ -71,7 +71,9 @@ describe('program', function () {
     ]) {
       for (const command of COMMANDS[group] ?? []) {
         const { out } = await run(group, command, '--help');
-        const looks = ['list', 'show', 'status', 'history', 'health', 'hash', 'info', 'version', 'check', 'diff', 'explain'].includes(command);
+        const looks = ['list', 'show', 'status', 'can-stop', 'history', 'health', 'hash', 'info', 'version', 'check', 'diff', 'explain'].includes(
+          command,
+        );
         expect(out.includes('--dry-run'), `${group} ${command}`).to.equal(!looks);
         if (['list', 'status', 'history', 'health'].includes(command)) expect(out, `${group} ${command}`).to.include('--watch');
       }
