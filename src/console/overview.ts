@@ -1,13 +1,23 @@
 import type { Clock } from '../base/clock.js';
 import { formatAge } from '../base/duration.js';
-import { DURATION_BUCKETS } from '../base/histogram.js';
-import { isDialable, isWildcard, splitAddress } from '../model/address.js';
+import { isDialable, isLoopback, isWildcard, splitAddress } from '../model/address.js';
 import type { AlarmKind } from '../model/alarms.js';
 import { type Geometry, sectionCountOf } from '../model/geometry.js';
 import { type RoutingTable, type SectionRange, splitRanges } from '../model/routing.js';
 import { writeTimeoutMsOf } from '../model/stable.js';
 import type { GetStatusResponse, StoreStatus } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type ClusterView, type Health, type Inspection, type NodeAnswer, type NodeView, viewOf } from '../telemetry/cluster-health.js';
+import { type ClusterView, type Health, type Inspection, type NodeView, viewOf } from '../telemetry/cluster-health.js';
+import {
+  type GatewayReport,
+  gatewayReportsOf,
+  type GatewayRow,
+  gatewayRowsOf,
+  type Interval,
+  intervalsOf,
+  sum,
+  type Traffic,
+  trafficOf,
+} from './traffic.js';
 
 export const DECISIONS_MAX = 10;
 /** The time between two samples grows with the cluster, because each sample queries every node. */
@@ -48,7 +58,7 @@ export interface Sample extends Inspection {
 export interface NodeLink {
   readonly name: string;
   readonly address: string;
-  /** `host:port` of the node's console, or `undefined` if it has none or did not respond. */
+  /** `host:port` of the node's console, or `undefined` if it is unknown or out of a browser's reach. */
   readonly adminAddress: string | undefined;
 }
 
@@ -57,6 +67,10 @@ export interface NodeRow extends NodeLink, Partial<Omit<NodeView, keyof NodeLink
   /** An AllocSvr's share of the uids, in [0, 1]. */
   readonly share?: number;
   readonly numbersPerSecond?: number | undefined;
+  readonly refusedPerSecond?: number | undefined;
+  readonly waitingCount?: number | undefined;
+  /** The AllocSvr does not respond here, but the leader hears its renewals. */
+  readonly isRenewing?: true;
 }
 
 /** Neighbouring sections with one owner. `alloc` is '' if they have none. */
@@ -64,15 +78,8 @@ export interface OwnedRange {
   readonly sectionCount: number;
   readonly alloc: string;
   readonly isServed: boolean;
-}
-
-/** The traffic between the last two samples. A figure is `undefined` if no node reported it. */
-interface Traffic {
-  readonly numbersPerSecond: number | undefined;
-  readonly raisesPerSecond: number | undefined;
-  readonly latencyP99Ms: number | undefined;
-  /** The age of the oldest open reservation. */
-  readonly stableLagMs: number | undefined;
+  /** Neither the owner nor a leader responds, so the sections may be served although `isServed` is false. */
+  readonly isUnknown?: true;
 }
 
 interface Check {
@@ -86,7 +93,7 @@ interface Check {
 }
 
 /** What the console and `seqctl top` show. */
-export interface Overview extends Pick<ClusterView, 'clusterId' | 'health' | 'problems' | 'next'> {
+export interface Overview extends Pick<ClusterView, 'clusterId' | 'health' | 'problems' | 'warnings' | 'next'> {
   readonly scope: 'cluster' | 'alloc';
   readonly atUnixMs: number;
   /** The time until a newer overview is available. */
@@ -98,19 +105,31 @@ export interface Overview extends Pick<ClusterView, 'clusterId' | 'health' | 'pr
   readonly keyRanges: readonly OwnedRange[];
   /** The share of the uids that have no owner or whose owner is not serving, in [0, 1]. */
   readonly unservedShare: number;
+  /** The share of the uids of which this node cannot tell whether they are served, in [0, 1]. */
+  readonly unknownShare: number;
   readonly traffic: Traffic;
   readonly stores: readonly NodeRow[];
   readonly allocs: readonly NodeRow[];
+  readonly gateways: readonly GatewayRow[];
   readonly checks: readonly Check[];
   /** Newest first. */
   readonly decisions: readonly Decision[];
+}
+
+/** What a monitor keeps of its last sample. */
+interface Memory {
+  readonly atMs: number;
+  readonly sample: Sample;
+  readonly gateways: Moment['gateways'];
+  readonly overview: Overview;
+  readonly outageFromMs: number | undefined;
 }
 
 /** Turns samples into overviews. It samples only on demand, and all viewers share each sample. */
 export class Monitor {
   readonly #clock: Clock;
   readonly #sample: () => Promise<Sample>;
-  #last: { readonly atMs: number; readonly sample: Sample; readonly overview: Overview; readonly outageFromMs: number | undefined } | undefined;
+  #last: Memory | undefined;
   #pending: Promise<Overview> | undefined;
 
   constructor(clock: Clock, sample: () => Promise<Sample>) {
@@ -133,17 +152,21 @@ export class Monitor {
     const atMs = this.#clock.nowMs();
     const last = this.#last !== undefined && atMs - this.#last.atMs <= SAMPLE_AGE_MAX_MS ? this.#last : undefined;
     const outageFromMs = last?.outageFromMs ?? atMs;
-    const overview = overviewOf(sample, { before: last?.sample.answers ?? [], atUnixMs: this.#clock.wallMs(), outageSeenMs: atMs - outageFromMs });
-    const isServed = [...overview.uidRanges, ...overview.keyRanges].every((range) => range.isServed);
-    this.#last = { atMs, sample, overview, outageFromMs: isServed ? undefined : outageFromMs };
+    const gateways = gatewayReportsOf(sample.answers, last?.gateways ?? new Map());
+    const intervals = intervalsOf(sample.answers, last?.sample.answers ?? []);
+    const overview = overviewOf(sample, { intervals, gateways, atUnixMs: this.#clock.wallMs(), outageSeenMs: atMs - outageFromMs });
+    const isOutage = [...overview.uidRanges, ...overview.keyRanges].some(isUnserved);
+    this.#last = { atMs, sample, gateways, overview, outageFromMs: isOutage ? outageFromMs : undefined };
     return overview;
   }
 }
 
-/** Returns the address of a node's admin port. A wildcard host is replaced by the host that was dialled. */
-export function adminAddressOf({ address, status }: NodeAnswer): string | undefined {
-  const bound = status?.adminAddress ?? '';
-  if (!isDialable(bound)) return undefined;
+/**
+ * Returns the address of a node's console, given the address at which its admin port is `bound`. A wildcard host is
+ * replaced by the host that was dialled. The loopback address of another machine would lead to the wrong node.
+ */
+export function consoleAddressOf(address: string, bound = ''): string | undefined {
+  if (!isDialable(bound) || !isDialable(address) || (isLoopback(bound) && !isLoopback(address))) return undefined;
   return isWildcard(bound) ? `${splitAddress(address).host}:${splitAddress(bound).port}` : bound;
 }
 
@@ -153,12 +176,18 @@ export function percentText(share: number): string {
 }
 
 interface Moment {
-  /** The answers of the previous sample. */
-  readonly before: readonly NodeAnswer[];
+  /** By the address of the AllocSvr. */
+  readonly intervals: ReadonlyMap<string, Interval>;
+  readonly gateways: ReadonlyMap<string, GatewayReport>;
   readonly atUnixMs: number;
   /** How long the monitor has been seeing unserved sections. */
   readonly outageSeenMs: number;
 }
+
+/** Whether an owner serves its sections. */
+type Service = 'served' | 'unserved' | 'unknown';
+
+type Ranges = Pick<Overview, 'uidRanges' | 'keyRanges'>;
 
 function overviewOf(sample: Sample, moment: Moment): Overview {
   const { table, answers, storeLinks } = sample;
@@ -166,42 +195,66 @@ function overviewOf(sample: Sample, moment: Moment): Overview {
   const view = isCluster ? viewOf(sample) : ownViewOf(sample);
   const statuses = answers.flatMap(({ status }) => status ?? []);
   const store = bestInformedOf(statuses);
-  const idle = idleAllocsOf(view, store);
+  const serviceOf = isCluster ? servicesOf(view, store) : ownServicesOf(view);
   const { uids, keys } = splitRanges(table);
-  const ranges = { uidRanges: ownedRangesOf(table, uids, idle), keyRanges: ownedRangesOf(table, keys, idle) };
-  const intervals = intervalsOf(answers, moment.before);
-  const rows = rowsOf(view, sample, { uidRanges: ranges.uidRanges, intervals });
-  const traffic = trafficOf([...intervals.values()], statuses);
+  const ranges = { uidRanges: ownedRangesOf(table, uids, serviceOf), keyRanges: ownedRangesOf(table, keys, serviceOf) };
+  const rows = rowsOf(view, sample, { uidRanges: ranges.uidRanges, intervals: moment.intervals, serviceOf });
+  const allocs = rows.filter(({ role }) => role === 'alloc');
+  const gateways = gatewayRowsOf(moment.gateways);
+  const isPartial = isCluster && isOutOfSight(ranges, allocs);
+  const traffic = trafficOf({ answers, allocs: [...moment.intervals.values()], gateways, isPartial });
   const service = serviceCheck(ranges, store, moment);
   const quorum = quorumCheck(view, store);
-  const leased = view.health === 'unavailable' ? 'The AllocSvrs renew their leases, but none responds here' : 'Every uid is served';
-  const served = service.verdict === 'ok' ? leased : `Not served: ${service.value}`;
   return {
     scope: isCluster ? 'cluster' : 'alloc',
     atUnixMs: moment.atUnixMs,
     refreshMs: Math.max(REFRESH_MIN_MS, answers.length * REFRESH_PER_NODE_MS),
     clusterId: view.clusterId,
-    health: view.health,
-    summary: isCluster ? `${served} · ${quorum.value}` : `AllocSvr ${statuses[0]?.name} only. The console of a store shows the whole cluster.`,
+    // AllocSvrs that are merely out of this node's reach do not make the cluster unavailable.
+    health: view.health === 'unavailable' && allocs.some(({ name }) => serviceOf(name) !== 'unserved') ? 'unknown' : view.health,
+    summary: isCluster
+      ? `${serviceText(service, view)} · ${quorum.value}`
+      : `AllocSvr ${statuses[0]?.name} only. The console of a store shows the whole cluster.`,
     // gRPC's own description of a timeout helps nobody here. The node's row still has it.
     problems: view.problems.map((problem) => problem.replace(/Deadline exceeded after .*/, 'timed out')),
-    next: view.next,
+    warnings: [...view.warnings, ...gateways.flatMap(gatewayWarningOf)],
+    next: nextStepOf(view, rows),
     routingVersion: BigInt(table.version.value),
     geometry: table.geometry,
     ...ranges,
-    unservedShare: unservedShareOf(ranges.uidRanges),
+    unservedShare: shareOf(ranges.uidRanges, isUnserved),
+    unknownShare: shareOf(ranges.uidRanges, isUnknown),
     traffic,
     stores: storeLinks ?? rows.filter(({ role }) => role === 'store'),
-    allocs: rows.filter(({ role }) => role === 'alloc'),
+    allocs,
+    gateways,
     checks: [
-      ...(isCluster ? [service, quorum, arbiterCheck(store, moment), backupCheck(statuses, moment)] : []),
+      ...(isCluster ? [service, quorum, redundancyCheck(view, allocs), arbiterCheck(store, moment), backupCheck(statuses, view, moment)] : []),
       certificateCheck(statuses),
       readerCheck(traffic, table),
       versionCheck(statuses, store),
-      ...alarmChecks(statuses, moment),
+      ...alarmChecks(statuses, view, moment),
     ],
     decisions: sample.decisions.toReversed(),
   };
+}
+
+function serviceText({ verdict, value }: Check, { health }: ClusterView): string {
+  if (verdict === 'none') return `Service is ${value}`;
+  if (verdict !== 'ok') return `Not served: ${value}`;
+  return health === 'unavailable' ? 'The AllocSvrs renew their leases, but none responds here' : 'Every uid is served';
+}
+
+function gatewayWarningOf({ name, host, state }: GatewayRow): string[] {
+  return state === 'silent' ? [`the gateway ${name} on ${host} no longer reports: it is down, or cut off from the stores`] : [];
+}
+
+/** An AllocSvr that renews its lease is running, so starting it would not help. */
+function nextStepOf({ next }: ClusterView, rows: readonly NodeRow[]): Overview['next'] {
+  const unreachable = rows.filter(({ state }) => state === 'unreachable');
+  const isOnlyHidden = unreachable.length > 0 && unreachable.every(({ isRenewing }) => isRenewing);
+  if (!isOnlyHidden || next?.command.startsWith('seqsvr start') !== true) return next;
+  return { command: 'seqctl cluster status', why: "on a client's machine, to see whether clients reach the AllocSvrs" };
 }
 
 /** An AllocSvr has not queried the other nodes, so it must not report them as unreachable. */
@@ -215,6 +268,7 @@ function ownViewOf(sample: Sample): ClusterView {
     nodes,
     health,
     problems: isServing ? [] : ['this AllocSvr holds no lease'],
+    warnings: [],
     next: isServing ? undefined : { command: 'seqctl cluster status', why: 'shows whether a store leads' },
   };
 }
@@ -226,121 +280,125 @@ function bestInformedOf(statuses: readonly GetStatusResponse[]): StoreStatus | u
   return leader ?? stores.sort((one, other) => Number(other.appliedIndex - one.appliedIndex))[0];
 }
 
-/** Returns the names of the AllocSvrs that are not serving. */
-function idleAllocsOf({ nodes }: ClusterView, store: StoreStatus | undefined): ReadonlySet<string> {
+/** An AllocSvr knows whether it serves. If it does not respond, only a leader can tell. */
+function servicesOf({ nodes }: ClusterView, store: StoreStatus | undefined): (alloc: string) => Service {
   const renewing = new Set(store?.allocs.filter(({ heardMsAgo }) => heardMsAgo >= 0 && heardMsAgo < RENEWED_WITHIN_MS).map(({ id }) => id));
-  const isServing = ({ name, state }: NodeView): boolean => state === 'serving' || (state === 'unreachable' && renewing.has(name));
-  return new Set(nodes.filter((node) => node.role === 'alloc' && !isServing(node)).map(({ name }) => name));
+  const states = new Map(nodes.filter(({ role }) => role === 'alloc').map(({ name, state }) => [name, state]));
+  return (alloc) => {
+    const state = states.get(alloc) ?? 'unreachable';
+    if (state !== 'unreachable') return state === 'serving' ? 'served' : 'unserved';
+    if (store?.raftRole !== 'leader') return 'unknown';
+    return renewing.has(alloc) ? 'served' : 'unserved';
+  };
+}
+
+/** An AllocSvr's routing table is current only while it holds its lease. */
+function ownServicesOf({ nodes, health }: ClusterView): (alloc: string) => Service {
+  if (health === 'healthy') return () => 'served';
+  return (alloc) => (nodes.some(({ name }) => name === alloc) ? 'unserved' : 'unknown');
 }
 
 /** Merges neighbouring ranges that differ only in their epoch. */
-function ownedRangesOf({ allocs }: RoutingTable, ranges: readonly SectionRange[], idle: ReadonlySet<string>): OwnedRange[] {
-  const merged: { sectionCount: number; alloc: string; isServed: boolean }[] = [];
+function ownedRangesOf({ allocs }: RoutingTable, ranges: readonly SectionRange[], serviceOf: (alloc: string) => Service): OwnedRange[] {
+  const merged: (OwnedRange & { sectionCount: number })[] = [];
   for (const { alloc: index, sectionCount } of ranges) {
     const alloc = index === undefined ? '' : (allocs[index]?.id ?? '');
+    const service = alloc === '' ? 'unserved' : serviceOf(alloc);
     const last = merged.at(-1);
     if (last?.alloc === alloc) last.sectionCount += sectionCount;
-    else merged.push({ sectionCount, alloc, isServed: alloc !== '' && !idle.has(alloc) });
+    else merged.push({ sectionCount, alloc, isServed: service === 'served', ...(service === 'unknown' && { isUnknown: true }) });
   }
   return merged;
 }
 
-function unservedShareOf(ranges: readonly OwnedRange[]): number {
-  const unservedCount = sum(ranges.map(({ isServed, sectionCount }) => (isServed ? 0 : sectionCount)));
-  return unservedCount === 0 ? 0 : unservedCount / sum(ranges.map(({ sectionCount }) => sectionCount));
+function isUnknown(range: OwnedRange): boolean {
+  return range.isUnknown === true;
 }
 
-/** What one AllocSvr did between two samples. */
-interface Interval {
-  readonly numbersPerSecond: number;
-  readonly raisesPerSecond: number | undefined;
-  /** One count per bucket of DURATION_BUCKETS. */
-  readonly replyCounts: readonly number[];
+function isUnserved(range: OwnedRange): boolean {
+  return !range.isServed && !isUnknown(range);
 }
 
-/** Returns the intervals by address. A restarted AllocSvr has none, because its counts began again at 0. */
-function intervalsOf(answers: readonly NodeAnswer[], before: readonly NodeAnswer[]): ReadonlyMap<string, Interval> {
-  const earlier = new Map(before.map(({ address, status }) => [address, status]));
-  const intervals = new Map<string, Interval>();
-  for (const { address, status: now } of answers) {
-    const then = earlier.get(address);
-    if (now?.role?.$case !== 'alloc' || then?.role?.$case !== 'alloc') continue;
-    const seconds = Number(now.uptimeMs - then.uptimeMs) / 1_000;
-    if (now.role.value.incarnation !== then.role.value.incarnation || seconds <= 0) continue;
-    intervals.set(address, {
-      numbersPerSecond: Number(now.role.value.handedOutCount - then.role.value.handedOutCount) / seconds,
-      raisesPerSecond: now.vitals && then.vitals && Number(now.vitals.raiseCount - then.vitals.raiseCount) / seconds,
-      replyCounts: now.vitals?.replyCounts.map((count, bucket) => count - (then.vitals?.replyCounts[bucket] ?? 0)) ?? [],
-    });
-  }
-  return intervals;
+function shareOf(ranges: readonly OwnedRange[], matches: (range: OwnedRange) => boolean): number {
+  const count = sum(ranges.filter(matches).map(({ sectionCount }) => sectionCount));
+  return count === 0 ? 0 : count / sum(ranges.map(({ sectionCount }) => sectionCount));
 }
 
-function rowsOf(
-  { nodes }: ClusterView,
-  { table, answers }: Sample,
-  { uidRanges, intervals }: { readonly uidRanges: readonly OwnedRange[]; readonly intervals: ReadonlyMap<string, Interval> },
-): NodeRow[] {
-  const admins = new Map(answers.map((answer) => [answer.address, adminAddressOf(answer)]));
+/** Describes the matching share of the uids, or of the keys if no uid matches. */
+function shareText({ uidRanges, keyRanges }: Ranges, matches: (range: OwnedRange) => boolean): string {
+  const share = shareOf(uidRanges, matches);
+  return share > 0 ? `${percentText(share)} of the uids` : `${percentText(shareOf(keyRanges, matches))} of the keys`;
+}
+
+/** Whether some calls go to no AllocSvr that serves and reports them. */
+function isOutOfSight({ uidRanges, keyRanges }: Ranges, allocs: readonly NodeRow[]): boolean {
+  const reporting = new Set(allocs.filter(({ refusedPerSecond }) => refusedPerSecond !== undefined).map(({ name }) => name));
+  return [...uidRanges, ...keyRanges].some(({ alloc, isServed }) => !isServed || !reporting.has(alloc));
+}
+
+interface RowSources extends Pick<Ranges, 'uidRanges'>, Pick<Moment, 'intervals'> {
+  readonly serviceOf: (alloc: string) => Service;
+}
+
+function rowsOf({ nodes }: ClusterView, { table, answers }: Sample, { uidRanges, intervals, serviceOf }: RowSources): NodeRow[] {
+  const admins = new Map(answers.map(({ address, status }) => [address, consoleAddressOf(address, status?.adminAddress)]));
   const owned = new Map<string, number>();
   for (const { alloc, sectionCount } of uidRanges) owned.set(alloc, (owned.get(alloc) ?? 0) + sectionCount);
   return nodes.map((node) => {
     const row = { ...node, adminAddress: admins.get(node.address), uptime: node.uptimeMs === undefined ? undefined : formatAge(node.uptimeMs) };
     if (node.role === 'store') return row;
     const share = (owned.get(node.name) ?? 0) / sectionCountOf(table.geometry);
-    return { ...row, share, numbersPerSecond: intervals.get(node.address)?.numbersPerSecond };
+    const { numbersPerSecond, refusedPerSecond, waitingCount } = intervals.get(node.address) ?? {};
+    const isRenewing = node.state === 'unreachable' && serviceOf(node.name) === 'served';
+    return { ...row, share, numbersPerSecond, refusedPerSecond, waitingCount, ...(isRenewing && { isRenewing }) };
   });
 }
 
-function trafficOf(intervals: readonly Interval[], statuses: readonly GetStatusResponse[]): Traffic {
-  const total = (rates: readonly number[]): number | undefined => (rates.length === 0 ? undefined : sum(rates));
-  const lags = statuses.flatMap(({ role, vitals }) => (role?.$case === 'alloc' ? (vitals?.stableLagMs ?? []) : []));
-  const replyCountAt = (bucket: number): number => sum(intervals.map(({ replyCounts }) => replyCounts[bucket] ?? 0));
-  return {
-    numbersPerSecond: total(intervals.map(({ numbersPerSecond }) => numbersPerSecond)),
-    raisesPerSecond: total(intervals.flatMap(({ raisesPerSecond }) => raisesPerSecond ?? [])),
-    latencyP99Ms: p99MsOf(Array.from({ length: DURATION_BUCKETS.length + 1 }, (_, bucket) => replyCountAt(bucket))),
-    stableLagMs: lags.length === 0 ? undefined : Math.max(...lags),
-  };
-}
-
-/** Interpolates within the bucket, as Prometheus does. Returns `undefined` if all counts are 0. */
-function p99MsOf(counts: readonly number[]): number | undefined {
-  let left = sum(counts) * 0.99;
-  for (const [bucket, count] of counts.entries()) {
-    const from = DURATION_BUCKETS[bucket - 1] ?? 0;
-    const to = DURATION_BUCKETS[bucket] ?? from;
-    if (count > 0 && left <= count) return (from + ((to - from) * left) / count) * 1_000;
-    left -= count;
-  }
-  return undefined;
-}
-
-function serviceCheck({ uidRanges, keyRanges }: Pick<Overview, 'uidRanges' | 'keyRanges'>, store: StoreStatus | undefined, moment: Moment): Check {
+function serviceCheck(ranges: Ranges, store: StoreStatus | undefined, moment: Moment): Check {
+  const all = [...ranges.uidRanges, ...ranges.keyRanges];
+  const unknown = all.some(isUnknown) ? [`unknown for ${shareText(ranges, isUnknown)}`] : [];
   const check = { title: 'Not served', details: [], runbook: 'SeqsvrSectionsUnassigned' };
-  const owners = new Set([...uidRanges, ...keyRanges].filter(({ isServed }) => !isServed).map(({ alloc }) => alloc));
-  if (owners.size === 0) return { ...check, value: 'no uids', verdict: 'ok' };
+  const owners = new Set(all.filter(isUnserved).map(({ alloc }) => alloc));
+  if (owners.size === 0) return { ...check, value: unknown[0] ?? 'no uids', verdict: unknown.length > 0 ? 'none' : 'ok' };
   // The leader may know that the outage began before the console was opened.
   const sinceMs = Number(store?.unassignedSinceUnixMs ?? 0n);
   const silentMs = store?.allocs.filter(({ id }) => owners.has(id)).map(({ heardMsAgo }) => Number(heardMsAgo)) ?? [];
   const forMs = Math.max(moment.outageSeenMs, sinceMs === 0 ? 0 : moment.atUnixMs - sinceMs, ...silentMs);
-  const age = `${store?.raftRole === 'leader' ? '' : 'at least '}${formatAge(forMs)}`;
-  const share = unservedShareOf(uidRanges);
-  const what = share > 0 ? `${percentText(share)} of the uids` : `${percentText(unservedShareOf(keyRanges))} of the keys`;
-  return { ...check, value: `${what} for ${age}`, verdict: 'bad', runbook: share === 1 ? 'SeqsvrNothingServes' : check.runbook };
+  const value = `${shareText(ranges, isUnserved)} for ${store?.raftRole === 'leader' ? '' : 'at least '}${formatAge(forMs)}`;
+  const runbook = shareOf(ranges.uidRanges, isUnserved) === 1 ? 'SeqsvrNothingServes' : check.runbook;
+  return { ...check, value, verdict: 'bad', details: unknown, runbook };
 }
 
 function quorumCheck({ nodes }: ClusterView, store: StoreStatus | undefined): Check {
   const check = { title: 'Quorum', details: [], runbook: 'SeqsvrNoLeader' };
-  if (store?.raftRole !== 'leader') return { ...check, value: 'no store leads', verdict: 'bad' };
+  if (store?.raftRole !== 'leader') return { ...check, ...withoutLeader(nodes, store) };
   const voters = store.members.filter(({ role }) => role !== 'learner');
   const responding = new Set(nodes.filter(({ state }) => state !== 'unreachable').map(({ address }) => address));
   const activeCount = voters.filter(({ id, isActive, address }) => (isActive || id === store.nodeId) && responding.has(address)).length;
   const spareCount = activeCount - (Math.floor(voters.length / 2) + 1);
-  if (spareCount < 0) return { ...check, value: `only ${activeCount} of ${voters.length} stores respond`, verdict: 'bad' };
+  // A leader without a quorum steps down within a second. If it stays, the stores are only out of this node's reach.
+  if (spareCount < 0) return { ...check, value: `only ${activeCount} of ${voters.length} stores respond here`, verdict: 'warn' };
   if (voters.length === 1) return { ...check, value: 'the only store must not fail', verdict: 'warn', runbook: 'SeqsvrLoneStore' };
   const value = spareCount === 0 ? 'no further store may fail' : `${spareCount} of ${activeCount} stores may fail`;
   return { ...check, value, verdict: spareCount > 0 && activeCount === voters.length ? 'ok' : 'warn', runbook: 'SeqsvrStoreDown' };
+}
+
+/** The stores that do not respond here may have a leader, unless they are a minority or an AllocSvr has lost its lease. */
+function withoutLeader(nodes: readonly NodeView[], store: StoreStatus | undefined): Pick<Check, 'value' | 'verdict'> {
+  const voters = new Set(store?.members.filter(({ role }) => role !== 'learner').map(({ address }) => address));
+  const respondingCount = nodes.filter(({ address, state }) => voters.has(address) && state !== 'unreachable').length;
+  const isMajority = respondingCount > voters.size / 2;
+  if (nodes.some(({ state }) => state === 'noLease') || (isMajority && store?.leaderId === 0)) return { value: 'no store leads', verdict: 'bad' };
+  return { value: 'no leader responds here', verdict: 'warn' };
+}
+
+function redundancyCheck({ redundancy }: ClusterView, allocs: readonly NodeRow[]): Check {
+  const check = { title: 'Redundancy', details: [], runbook: 'SeqsvrAllocDown' };
+  if (redundancy === undefined || allocs.some(({ isRenewing }) => isRenewing)) return { ...check, value: 'unknown', verdict: 'none' };
+  const { allocs: spareCount } = redundancy;
+  const isWhole = spareCount > 0 && allocs.every(({ state, condition }) => (condition ?? state) === 'serving' || condition === 'removed');
+  const value = spareCount > 0 ? `${spareCount} AllocSvr${spareCount === 1 ? '' : 's'} may fail` : 'no spare AllocSvr';
+  return { ...check, value, verdict: isWhole ? 'ok' : 'warn' };
 }
 
 function arbiterCheck(store: StoreStatus | undefined, { atUnixMs }: Moment): Check {
@@ -358,13 +416,14 @@ function arbiterCheck(store: StoreStatus | undefined, { atUnixMs }: Moment): Che
     : { ...check, value: 'active', verdict: 'ok' };
 }
 
-function backupCheck(statuses: readonly GetStatusResponse[], { atUnixMs }: Moment): Check {
+function backupCheck(statuses: readonly GetStatusResponse[], { nodes }: ClusterView, { atUnixMs }: Moment): Check {
   const check = { title: 'Last backup', details: [], runbook: 'SeqsvrBackupTooOld' };
   const stores = statuses.filter(({ role, vitals }) => role?.$case === 'store' && vitals !== undefined);
   if (stores.length === 0) return { ...check, value: 'not reported', verdict: 'none' };
   const takenAtMs = Math.max(...stores.map(({ vitals }) => Number(vitals?.lastBackupUnixMs)));
   if (takenAtMs > 0)
     return { ...check, value: `${formatAge(atUnixMs - takenAtMs)} ago`, verdict: atUnixMs - takenAtMs > BACKUP_WARN_MS ? 'warn' : 'ok' };
+  if (nodes.some(({ role, state }) => role === 'store' && state === 'unreachable')) return { ...check, value: 'unknown', verdict: 'none' };
   // A store forgets its backups when it restarts.
   const knownMs = Math.min(...stores.map(({ uptimeMs }) => Number(uptimeMs)));
   return {
@@ -392,11 +451,12 @@ function certificateCheck(statuses: readonly GetStatusResponse[]): Check {
   return { ...check, value: leftText(leftMs), verdict: leftMs < CERTIFICATE_WARN_MS ? 'warn' : 'ok' };
 }
 
-function readerCheck({ stableLagMs }: Traffic, table: RoutingTable): Check {
+function readerCheck({ stableLagMs, isPartial }: Traffic, table: RoutingTable): Check {
   const check = { title: 'Readers', details: [], runbook: 'SeqsvrStableTrails' };
-  if (stableLagMs === undefined) return { ...check, value: 'not reported', verdict: 'none' };
+  if (stableLagMs === undefined) return { ...check, value: 'unknown', verdict: 'none' };
   const value = stableLagMs === 0 ? 'no open reservation' : `trail by ${stableLagMs} ms`;
-  return { ...check, value, verdict: stableLagMs > writeTimeoutMsOf(table) / 2 ? 'warn' : 'ok' };
+  if (stableLagMs > writeTimeoutMsOf(table) / 2) return { ...check, value, verdict: 'warn' };
+  return { ...check, ...(isPartial ? { value: 'unknown', verdict: 'none' } : { value, verdict: 'ok' }) };
 }
 
 function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus | undefined): Check {
@@ -408,9 +468,14 @@ function versionCheck(statuses: readonly GetStatusResponse[], store: StoreStatus
 }
 
 /** Returns one check for each kind of active alarm. */
-function alarmChecks(statuses: readonly GetStatusResponse[], { atUnixMs }: Moment): Check[] {
+function alarmChecks(statuses: readonly GetStatusResponse[], { nodes }: ClusterView, { atUnixMs }: Moment): Check[] {
   const all = statuses.flatMap(({ name, alarms }) => alarms.map((alarm) => ({ name, ...alarm })));
-  if (all.length === 0) return [{ title: 'Alarms', value: 'none', verdict: statuses.length === 0 ? 'none' : 'ok', details: [], runbook: '' }];
+  if (all.length === 0) {
+    const isWhole = nodes.every(({ state }) => state !== 'unreachable');
+    return [
+      { title: 'Alarms', value: isWhole ? 'none' : 'none on the nodes that respond', verdict: isWhole ? 'ok' : 'none', details: [], runbook: '' },
+    ];
+  }
   return [...new Set(all.map(({ kind }) => kind))].map((kind) => ({
     title: 'Alarm',
     value: kind,
@@ -420,8 +485,4 @@ function alarmChecks(statuses: readonly GetStatusResponse[], { atUnixMs }: Momen
       .map(({ name, what, sinceUnixMs }) => `${name}, for ${formatAge(atUnixMs - Number(sinceUnixMs))}: ${what}`),
     runbook: ALARM_RUNBOOKS[kind] ?? '',
   }));
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0);
 }

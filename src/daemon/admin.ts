@@ -7,7 +7,7 @@ import { type ConfigKey, keysOf } from '../config/keys.js';
 import { isSecret, REDACTED } from '../config/reference.js';
 import { CONFIG_SCHEMAS } from '../config/schema.js';
 import { ConsoleHandler } from '../console/handler.js';
-import { adminAddressOf, DECISIONS_MAX, Monitor, type Sample } from '../console/overview.js';
+import { consoleAddressOf, DECISIONS_MAX, Monitor, type Sample } from '../console/overview.js';
 import { isDialable, splitAddress } from '../model/address.js';
 import { routeRowsOf, type RoutingTable, splitRanges } from '../model/routing.js';
 import type { RaftCore } from '../raft/core.js';
@@ -16,11 +16,12 @@ import type { AuditEvent } from '../rpc/auth/audit.js';
 import { ChannelPool } from '../rpc/client/channel-pool.js';
 import { versionToWire } from '../rpc/codec/model.js';
 import type { GetStatusResponse } from '../rpc/gen/seqsvr/v1/admin.js';
+import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { ServerSecurity } from '../rpc/server/server.js';
 import type { Transport } from '../rpc/transport.js';
 import type { StoreServer } from '../store/server.js';
 import { AdminServer, type Check } from '../telemetry/admin-server.js';
-import { fetchStatuses, type NodeAnswer } from '../telemetry/cluster-health.js';
+import { fetchStatuses, type QueryOptions } from '../telemetry/cluster-health.js';
 import { type DebugOptions, Profiler, type Slice } from '../telemetry/debug-handler.js';
 import { eventLogger } from '../telemetry/log.js';
 import type { Metrics } from '../telemetry/metrics.js';
@@ -37,11 +38,13 @@ const STATUS_LIMIT_MS = 1_000;
 const STATUS_CALLS_MAX = 32;
 /** The console's connections to other nodes are closed after this long without a viewer. */
 const IDLE_LIMIT_MS = 60_000;
-/** The port that an AllocSvr's console links to if it cannot ask a store for its admin port. */
-const USUAL_ADMIN_PORT = 7072;
 
-/** Fetches the status of the nodes at `addresses`, which must belong to the table's cluster. */
-type QueryNodes = (table: RoutingTable, addresses: readonly string[]) => Promise<NodeAnswer[]>;
+/** Calls `ask` for each of `addresses`, which must belong to the table's cluster. The answers are sorted by address. */
+type QueryNodes = <Answer extends { readonly address: string }>(
+  table: RoutingTable,
+  addresses: readonly string[],
+  ask: (address: string, options: QueryOptions) => Promise<Answer[]>,
+) => Promise<Answer[]>;
 
 /** The metrics, readiness checks and debug pages of a node's admin port. */
 export interface Telemetry<Event, Node> {
@@ -73,7 +76,7 @@ export async function withAdmin(options: {
   readonly context: Pick<ProcessContext, 'clock' | 'log' | 'logThreshold' | 'recentLog' | 'fail'>;
   /** `undefined` if TLS is disabled. */
   readonly security?: ServerSecurity | undefined;
-  /** The transport over which a store's console queries the other nodes. Defaults to plaintext gRPC. */
+  /** The transport over which the console queries the other nodes. Defaults to plaintext gRPC. */
   readonly wire?: Transport | undefined;
   readonly start: () => Promise<Running>;
 }): Promise<Running> {
@@ -87,10 +90,8 @@ export async function withAdmin(options: {
     audit: eventLogger<AuditEvent>(context.log.component('audit')),
   };
   const nodes = nodeQueries(context.clock, options.wire);
-  // The role alloc may not read the status of other nodes.
-  const query: QueryNodes = config.role === 'alloc' && security !== undefined ? () => Promise.resolve([]) : nodes.query;
   const { sample } = telemetry;
-  const monitor = sample && new Monitor(context.clock, () => sample(query));
+  const monitor = sample && new Monitor(context.clock, () => sample(nodes.query));
   const hostName = splitAddress(config.advertise ?? config.listen ?? address).host;
   const page = optional('console', monitor && new ConsoleHandler({ overview: () => monitor.overview(), hostName }));
   const { clock, fail: onBug } = context;
@@ -119,16 +120,16 @@ function nodeQueries(clock: Clock, wire: Transport | undefined): { readonly quer
   const pool = new ChannelPool({ clock, wire });
   let cancelIdleTimer = (): void => undefined;
   return {
-    query: async ({ clusterId }, addresses) => {
+    query: async ({ clusterId }, addresses, ask) => {
       cancelIdleTimer();
       cancelIdleTimer = clock.after(IDLE_LIMIT_MS, () => pool.keepOnly(new Set()));
       const wanted = new Set(addresses.filter(isDialable));
       pool.setCluster(clusterId);
       pool.keepOnly(wanted);
       const queue = wanted.values();
-      const answers: NodeAnswer[] = [];
+      const answers: Awaited<ReturnType<typeof ask>> = [];
       const work = async (): Promise<void> => {
-        for (const address of queue) answers.push(...(await fetchStatuses([address], { pool, clock, timeoutMs: STATUS_LIMIT_MS })));
+        for (const address of queue) answers.push(...(await ask(address, { pool, clock, timeoutMs: STATUS_LIMIT_MS })));
       };
       await Promise.all(Array.from({ length: STATUS_CALLS_MAX }, work));
       return answers.sort((one, other) => one.address.localeCompare(other.address));
@@ -146,7 +147,7 @@ export async function storeSample(server: Pick<StoreServer, 'node'> | undefined,
   if (server === undefined || table === undefined) throw new SeqError('UNAVAILABLE', 'this store is starting, waiting to join or quarantined');
   const { node } = server;
   const addresses = [...table.stores, ...node.members.list(), ...node.state.allocs].map(({ address }) => address);
-  const answers = await query(table, addresses);
+  const answers = await query(table, addresses, (address, options) => fetchStatuses([address], options));
   const decisions = node.state.audit
     .slice(-DECISIONS_MAX)
     .map(({ atMs, kind, reason, sectionCount }) => ({ atUnixMs: atMs, kind, reason, sectionCount }));
@@ -160,15 +161,23 @@ export async function allocSample(server: Pick<AllocServer, 'node' | 'status'> |
   if (server === undefined || table === undefined)
     throw new SeqError('UNAVAILABLE', 'this AllocSvr has not received a routing table from the stores yet');
   const addresses = table.stores.map(({ address }) => address);
-  const stores = await query(table, addresses);
-  const storeLinks = table.stores.map(({ name, address }) => {
-    const answer = stores.find((store) => store.address === address);
-    return { name, address, adminAddress: answer === undefined ? `${splitAddress(address).host}:${USUAL_ADMIN_PORT}` : adminAddressOf(answer) };
-  });
+  const consoles = new Map((await query(table, addresses, askForConsole)).map(({ address, bound }) => [address, consoleAddressOf(address, bound)]));
+  const storeLinks = table.stores.map(({ name, address }) => ({ name, address, adminAddress: consoles.get(address) }));
   const status = server.status();
   const address = table.allocs.find(({ id }) => id === status.name)?.address ?? '';
   // The page needs no link to itself.
   return { table, answers: [{ address, status: { ...status, adminAddress: undefined }, error: '' }], decisions: [], storeLinks };
+}
+
+/** Returns nothing if the store does not respond, has no admin port, or is older than 0.3.0. */
+async function askForConsole(address: string, { pool, timeoutMs }: QueryOptions): Promise<{ address: string; bound: string }[]> {
+  try {
+    const { adminAddress } = await pool.to(address).call(ConsoleServiceService.checkIn, { hasStopped: false }, { timeoutMs });
+    return [{ address, bound: adminAddress }];
+  } catch (error) {
+    if (SeqError.is(error)) return [];
+    throw error;
+  }
 }
 
 /** The debug pages of a StoreSvr. `server` returns `undefined` until the store serves. */

@@ -52,13 +52,19 @@ export function serveAlloc(config: AllocConfig, context: ProcessContext): Promis
 function serveWithAdmin(config: AllocConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
   const { adminListen } = config;
   if (adminListen === undefined) return startWithGateways(config, context, security);
-  const telemetry = allocTelemetry({ version: programVersion(), clock: context.clock, certificatesLeft: security.certificatesLeft });
+  const telemetry = allocTelemetry({
+    name: config.name,
+    version: programVersion(),
+    clock: context.clock,
+    certificatesLeft: security.certificatesLeft,
+  });
   return withAdmin({
     address: adminListen,
     config,
     telemetry,
     context,
     security: security.callers,
+    wire: security.transport,
     start: () => startWithGateways(config, context, security, telemetry),
   });
 }

@@ -1,11 +1,17 @@
 import { callerQuotas } from '../alloc/api/limits.js';
 import { every, sleep } from '../base/clock.js';
-import { optional, type SeqError } from '../base/errors.js';
+import { optional, SeqError } from '../base/errors.js';
 import { partsOf } from '../client/parts.js';
 import type { SetConnections } from '../client/routing/set.js';
 import type { GatewayConfig } from '../config/config.js';
+import { CHECK_IN_EVERY_MS } from '../console/gateways.js';
 import type { Backend } from '../gateway/backend.js';
 import { GrpcGateway } from '../gateway/grpc/server.js';
+import { isDialable } from '../model/address.js';
+import type { RoutingTable } from '../model/routing.js';
+import { ChannelPool } from '../rpc/client/channel-pool.js';
+import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+import { ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import { Metrics } from '../telemetry/metrics.js';
 import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
 import { gatewayPages, withAdmin } from './admin.js';
@@ -19,6 +25,8 @@ import { programVersion } from './version.js';
 const PROBE_EVERY_MS = 1_000;
 /** The same while it has no table yet. */
 const STARTING_PROBE_EVERY_MS = 200;
+/** The time limit of a report to a store. A store that is down delays the gateway's stop by this much. */
+const CHECK_IN_LIMIT_MS = 1_000;
 
 /** The composition root of the role `gateway`. Resolves with the first routing table, however long that takes. */
 export function serveGateway(config: GatewayConfig, context: ProcessContext): Promise<Running> {
@@ -30,7 +38,7 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   const { clock, log, fail: onBug } = context;
   const { listen, advertise, adminListen, endpoints, cluster } = config;
   const metrics = new Metrics({ version: programVersion() });
-  const host = { context, security, telemetry: gatewayTelemetry(metrics) };
+  const host = { context, security, telemetry: gatewayTelemetry(metrics, { name: config.name, version: programVersion(), clock }) };
   const client = gatewayClient({ endpoints, ...optional('cluster', cluster) }, host);
   const probe = new ClusterProbe(partsOf(client).sets, context);
   const quotas = callerQuotas(config.limits);
@@ -42,10 +50,20 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   const openGrpc = async (address: string) =>
     (grpc = await GrpcGateway.start({ address, advertise, clock, wire: security.transport, isReady, onBug }));
   const ports = [...(listen === undefined ? [] : [{ protocol: 'grpc', open: () => openGrpc(listen) }]), ...gatewayPortsOf(config, host)];
+  const status = (): GatewayStatus | undefined => {
+    const own = host.telemetry.gatewayStatus();
+    return own && { ...own, protocols: ports.map(({ protocol }) => protocol) };
+  };
   const start = () =>
     withGateways({ ports, log }, async ([first]) => {
       const stopProbing = await probe.start();
-      return { address: first?.address ?? '', backend, stop: () => Promise.resolve(stopProbing()) };
+      const pool = new ChannelPool({ clock, wire: security.transport });
+      const stopCheckingIn = checkInRegularly({ clock, pool, table, status, onBug });
+      const stop = (): Promise<void> => {
+        stopProbing();
+        return stopCheckingIn();
+      };
+      return { address: first?.address ?? '', backend, stop };
     });
   if (adminListen === undefined) return start();
 
@@ -57,6 +75,38 @@ function serveWithAdmin(config: GatewayConfig, context: ProcessContext, security
   metrics.counterOf('seqsvr_gateway_over_quota_total', 'Operations that this gateway rejected for a quota.', () => quotas?.refusedCount ?? 0);
   const telemetry = { metrics, checks: [{ name: 'cluster reachable', isPassed: isReady }], pages: gatewayPages(table) };
   return withAdmin({ address: adminListen, config, telemetry, context, security: security.callers, start });
+}
+
+interface CheckInOptions extends Pick<ProcessContext, 'clock'> {
+  readonly pool: ChannelPool;
+  readonly table: () => RoutingTable | undefined;
+  readonly status: () => GatewayStatus | undefined;
+  readonly onBug: (error: unknown) => void;
+}
+
+/** Reports to every store, so that each console shows this gateway. The returned function signs off and closes the pool. */
+function checkInRegularly({ clock, pool, table, status, onBug }: CheckInOptions): () => Promise<void> {
+  const checkIn = async (hasStopped: boolean): Promise<void> => {
+    const { clusterId, stores = [] } = table() ?? {};
+    const addresses = new Set(stores.map(({ address }) => address).filter(isDialable));
+    pool.setCluster(clusterId);
+    pool.keepOnly(addresses);
+    const request = { gateway: status(), hasStopped };
+    const send = (address: string) => pool.to(address).call(ConsoleServiceService.checkIn, request, { timeoutMs: CHECK_IN_LIMIT_MS });
+    // A store may be down, be older than 0.3.0, or have no console. The gateway serves regardless.
+    await Promise.all([...addresses].map((address) => send(address).catch((error: unknown) => SeqError.is(error) || onBug(error))));
+  };
+  let last = checkIn(false);
+  const cancel = every(clock, CHECK_IN_EVERY_MS, () => {
+    last = checkIn(false);
+  });
+  return async () => {
+    cancel();
+    // A report must not overtake the sign-off.
+    await last;
+    await checkIn(true);
+    pool.close();
+  };
 }
 
 /** Finds out whether a gateway reaches its cluster, and logs each change. */

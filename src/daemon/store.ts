@@ -49,7 +49,12 @@ export function serveStore(config: StoreConfig, context: ProcessContext): Promis
 function serveWithAdmin(config: StoreConfig, context: ProcessContext, security: NodeSecurity): Promise<Running> {
   const { adminListen } = config;
   if (adminListen === undefined) return serveDataDir(config, context, security);
-  const telemetry = storeTelemetry({ version: programVersion(), dataDir: config.dataDir, certificatesLeft: security.certificatesLeft });
+  const telemetry = storeTelemetry({
+    version: programVersion(),
+    clock: context.clock,
+    dataDir: config.dataDir,
+    certificatesLeft: security.certificatesLeft,
+  });
   return withAdmin({
     address: adminListen,
     config,
@@ -104,6 +109,7 @@ async function startStore(config: StoreConfig, context: ProcessContext, { join, 
     alarms,
     diskUse: () => disk?.usage,
     adminStatus: () => telemetry?.adminStatus(),
+    consoleService: telemetry?.consoleService,
     nodeId: join ? undefined : config.nodeId,
     wire: security.transport,
     peerWire: security.peerTransport,

@@ -1,10 +1,15 @@
+import { hostname } from 'node:os';
 import type { AllocEvent } from '../alloc/events.js';
 import type { AllocServer } from '../alloc/server.js';
 import type { Takeover } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
 import { observeAll, type Observer, observeTypes } from '../base/observer.js';
+import type { SeqClient } from '../client/client.js';
+import { GatewayList } from '../console/gateways.js';
 import type { GatewayEvent, HttpGateway } from '../gateway/server.js';
-import type { NodeVitals } from '../rpc/gen/seqsvr/v1/admin.js';
+import type { CallCounts, GatewayStatus, NodeVitals } from '../rpc/gen/seqsvr/v1/admin.js';
+import { type CheckInRequest, type CheckInResponse, ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
+import type { Handlers, Service } from '../rpc/server/service.js';
 import type { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
 import type { StoreServer } from '../store/server.js';
@@ -15,8 +20,8 @@ import {
   addRequestMetrics,
   AllocMetrics,
   type AllocReading,
-  type ClientReading,
   type RedisReading,
+  requestsOf,
 } from '../telemetry/alloc-metrics.js';
 import { bit, Metrics } from '../telemetry/metrics.js';
 import { addCallMetrics, addCertificateMetrics, addLimiterMetrics, addRoutingMetrics } from '../telemetry/node-metrics.js';
@@ -34,6 +39,9 @@ const NO_VITALS: NodeVitals = {
   gateways: [],
 };
 
+/** The errors of a gateway's client that mean that the service has failed a valid call. */
+const REFUSALS: ReadonlySet<string> = new Set(['UNAVAILABLE', 'TIMEOUT', 'RESOURCE_EXHAUSTED', 'CLOSED']);
+
 /** The parts of an AllocSvr that telemetry reads. */
 type WatchedAlloc = Pick<AllocServer, 'node' | 'exchangeStats' | 'serverStats' | 'status'>;
 
@@ -46,11 +54,14 @@ export interface GatewayTelemetry {
   watchGateway(gateway: Pick<HttpGateway, 'stats'>): void;
   watchRedis(gateway: { readonly stats: RedisReading }): void;
   /** Attaches the gateway's internal client. */
-  watchClient(client: { metrics(): ClientReading }): void;
+  watchClient(client: Pick<SeqClient, 'metrics'>): void;
+  /** What the console shows. It is `undefined` until a client is attached, and does not list gRPC. */
+  gatewayStatus(): GatewayStatus | undefined;
 }
 
 /** Connects an AllocSvr to its metrics, so that neither depends on the other. `version` is the program version. */
 export function allocTelemetry(options: {
+  readonly name: string;
   readonly version: string;
   readonly clock: Clock;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
@@ -70,15 +81,19 @@ export function allocTelemetry(options: {
     () => server?.exchangeStats,
     () => server?.serverStats.methods ?? [],
   );
+  const gateway = gatewayTelemetry(metrics, options);
   return {
-    ...gatewayTelemetry(metrics),
+    ...gateway,
     metrics,
     checks: [
       { name: 'lease valid', isPassed: () => server !== undefined && server.node.leaseLeftMsAt(clock.now()) > 0 },
       { name: 'table known', isPassed: () => server?.node.table !== undefined },
       { name: 'serving', isPassed: () => server?.node.isServingAt(clock.now()) === true },
     ],
-    adminStatus: () => ({ adminAddress, vitals: { ...allocVitals(server), raiseCount, certificateSecondsLeft: certificatesLeft() } }),
+    adminStatus: () => ({
+      adminAddress,
+      vitals: { ...allocVitals(server), raiseCount, certificateSecondsLeft: certificatesLeft(), gateways: [gateway.gatewayStatus() ?? []].flat() },
+    }),
     listening: (address) => {
       adminAddress = address;
     },
@@ -94,10 +109,14 @@ export function allocTelemetry(options: {
 }
 
 /** Adds the metrics of the gateways and of their client. */
-export function gatewayTelemetry(metrics: Metrics): GatewayTelemetry {
+export function gatewayTelemetry(
+  metrics: Metrics,
+  { name, version, clock }: { readonly name: string; readonly version: string; readonly clock: Clock },
+): GatewayTelemetry {
+  const startedMs = clock.nowMs();
   let gateway: Pick<HttpGateway, 'stats'> | undefined;
   let redis: { readonly stats: RedisReading } | undefined;
-  let client: { metrics(): ClientReading } | undefined;
+  let client: Pick<SeqClient, 'metrics'> | undefined;
   const observeGateway = addGatewayMetrics(metrics, () => gateway?.stats);
   addRedisMetrics(metrics, () => redis?.stats);
   addClientMetrics(metrics, () => client?.metrics());
@@ -112,7 +131,23 @@ export function gatewayTelemetry(metrics: Metrics): GatewayTelemetry {
     watchClient: (running) => {
       client = running;
     },
+    gatewayStatus: () =>
+      client && {
+        name,
+        host: hostname(),
+        version,
+        uptimeMs: BigInt(Math.floor(clock.nowMs() - startedMs)),
+        protocols: [...(gateway ? ['http'] : []), ...(redis ? ['redis'] : [])],
+        calls: forwardedCalls(client),
+        heardMsAgo: 0,
+      },
   };
+}
+
+function forwardedCalls(client: Pick<SeqClient, 'metrics'>): CallCounts {
+  const { requests, inFlight } = client.metrics();
+  const countOf = (matches: (code: string) => boolean): number => requests.reduce((sum, { code, count }) => sum + (matches(code) ? count : 0), 0);
+  return { servedCount: countOf((code) => code === 'OK'), refusedCount: countOf((code) => REFUSALS.has(code)), waitingCount: inFlight };
 }
 
 function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
@@ -125,7 +160,9 @@ function allocVitals(server: WatchedAlloc | undefined): NodeVitals {
     unary.reduce((sum, { durationCounts }) => sum + (durationCounts[bucket] ?? 0), frameCount),
   );
   const { openCount, lagMs } = server.node.stabilityStats;
-  return { ...NO_VITALS, replyCounts, reservationCount: openCount, stableLagMs: Math.ceil(lagMs) };
+  const { ok, unavailable, overloaded, timeout } = requestsOf(server.exchangeStats, unary);
+  const calls = { servedCount: ok, refusedCount: unavailable + overloaded + timeout, waitingCount: server.node.underWay['waiters'] ?? 0 };
+  return { ...NO_VITALS, calls, replyCounts, reservationCount: openCount, stableLagMs: Math.ceil(lagMs) };
 }
 
 function allocObserver(alloc: AllocMetrics): Observer<AllocEvent> {
@@ -168,6 +205,8 @@ function readAlloc({ node, exchangeStats }: WatchedAlloc, clock: Clock): AllocRe
 type WatchedStore = Pick<StoreServer, 'node' | 'serverStats' | 'status'>;
 
 export interface StoreTelemetry extends Telemetry<StoreEvent, WatchedStore> {
+  /** Creates the service at which gateways check in and AllocSvrs ask for the address of this console. */
+  readonly consoleService: (handlers: Handlers) => Service;
   /** Attaches the quarantine server, until watch() attaches a StoreSvr. */
   watchQuarantined(server: Pick<QuarantineServer, 'serverStats'>): void;
   /** Records whether this node's arbiter is blocked by the mass-failure guard. */
@@ -179,6 +218,7 @@ export interface StoreTelemetry extends Telemetry<StoreEvent, WatchedStore> {
 /** Connects a StoreSvr to its metrics, so that neither depends on the other. `version` is the program version. */
 export function storeTelemetry(options: {
   readonly version: string;
+  readonly clock: Clock;
   readonly dataDir: string;
   readonly certificatesLeft?: NodeSecurity['certificatesLeft'];
 }): StoreTelemetry {
@@ -186,6 +226,7 @@ export function storeTelemetry(options: {
   let server: WatchedStore | undefined;
   let adminAddress: string | undefined;
   let lastBackupUnixMs = 0n;
+  const gateways = new GatewayList(options.clock);
   let quarantined: Pick<QuarantineServer, 'serverStats'> | undefined;
   const metrics = new Metrics({ version });
   const store = new StoreMetrics(metrics, () => (server === undefined ? undefined : readStore(server)));
@@ -204,7 +245,19 @@ export function storeTelemetry(options: {
       { name: 'leader known', isPassed: () => server?.node.raft.leaderId !== undefined },
       { name: 'cluster founded', isPassed: () => server?.node.state.cluster !== undefined },
     ],
-    adminStatus: () => ({ adminAddress, vitals: { ...NO_VITALS, lastBackupUnixMs, certificateSecondsLeft: certificatesLeft() } }),
+    adminStatus: () => ({
+      adminAddress,
+      vitals: { ...NO_VITALS, lastBackupUnixMs, certificateSecondsLeft: certificatesLeft(), gateways: gateways.list() },
+    }),
+    consoleService: (handlers) => ({
+      definition: ConsoleServiceService,
+      implementation: {
+        checkIn: handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }) => {
+          if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](gateway);
+          return { adminAddress: adminAddress ?? '' };
+        }),
+      },
+    }),
     listening: (address) => {
       adminAddress = address;
     },

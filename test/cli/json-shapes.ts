@@ -49,8 +49,17 @@ const NODE = {
   uptimeMs: 'number?',
   error: 'text?',
 };
-const NODE_ROW = { ...NODE, adminAddress: 'text?', uptime: 'text?', share: 'number?', numbersPerSecond: 'number?' };
-const OWNED_RANGE = { sectionCount: 'number', alloc: 'text', isServed: 'boolean' };
+const CALL_RATES = { refusedPerSecond: 'number?', waitingCount: 'number?' };
+const NODE_ROW = {
+  ...NODE,
+  adminAddress: 'text?',
+  uptime: 'text?',
+  share: 'number?',
+  numbersPerSecond: 'number?',
+  ...CALL_RATES,
+  isRenewing: 'boolean?',
+};
+const OWNED_RANGE = { sectionCount: 'number', alloc: 'text', isServed: 'boolean', isUnknown: 'boolean?' };
 const ENDPOINT = {
   endpoint: 'text',
   health: 'text',
@@ -201,7 +210,30 @@ export const JSON_SHAPES: Readonly<Record<string, Shape>> = {
     uidRanges: [OWNED_RANGE],
     keyRanges: [OWNED_RANGE],
     unservedShare: 'number',
-    traffic: { numbersPerSecond: 'number?', raisesPerSecond: 'number?', latencyP99Ms: 'number?', stableLagMs: 'number?' },
+    unknownShare: 'number',
+    warnings: ['text'],
+    traffic: {
+      numbersPerSecond: 'number?',
+      raisesPerSecond: 'number?',
+      latencyP99Ms: 'number?',
+      stableLagMs: 'number?',
+      ...CALL_RATES,
+      errorRate: 'number?',
+      isPartial: 'boolean',
+    },
+    gateways: [
+      {
+        name: 'text',
+        host: 'text',
+        role: 'text',
+        state: 'text',
+        version: 'text',
+        protocols: ['text'],
+        uptime: 'text?',
+        servedPerSecond: 'number?',
+        ...CALL_RATES,
+      },
+    ],
     stores: [NODE_ROW],
     allocs: [NODE_ROW],
     checks: [{ title: 'text', value: 'text', verdict: 'text', details: ['text'], runbook: 'text' }],

@@ -7,10 +7,11 @@ import type { Browser, BrowserContextOptions, Page } from 'playwright-core';
 import { systemClock as clock } from '../../src/base/clock.js';
 import { systemRandom as random } from '../../src/base/random.js';
 import { type KeyedCertificate, makeCa, makeLeaf } from '../../src/cli/cert/x509.js';
-import { type AllocConfig, parseConfig } from '../../src/config/config.js';
+import { type AllocConfig, type GatewayConfig, parseConfig } from '../../src/config/config.js';
 import { ConsoleHandler } from '../../src/console/handler.js';
 import { Monitor } from '../../src/console/overview.js';
 import { serveAlloc } from '../../src/daemon/alloc.js';
+import { serveGateway } from '../../src/daemon/gateway.js';
 import type { ProcessContext, Running } from '../../src/daemon/process.js';
 import { serveStore } from '../../src/daemon/store.js';
 import type { Role } from '../../src/rpc/auth/access.js';
@@ -126,6 +127,23 @@ describe('the console in a browser', function () {
       expect(complaints).to.deep.equal([]);
     });
 
+    it('shows no good figure while the stores have lost their quorum', async () => {
+      await open(cluster.consoleUrl);
+      await press('Start load');
+      await sees('#errorRate .big', /^[\d.]+%/);
+      for (const name of ['store-1', 'store-2']) await press(`pause ${name}`);
+      await sees('#health', 'unavailable');
+      await sees('#errorRate .bad', '100');
+      await sees('#latencyP99Ms .big', 'unknown');
+      await sees('#checker .bad', /[1-9]/);
+      await page.locator('#checker:not(:has(.ok))').waitFor();
+      await sees('#problems li:nth-child(6)', 'holds no lease');
+      for (const name of ['store-1', 'store-2']) await press(`resume ${name}`);
+      await press('Stop load');
+      await sees('#health', 'healthy');
+      expect(complaints).to.deep.equal([]);
+    });
+
     it('shows a paused arbiter with its reason and runbook on a phone, as seqctl top does', async () => {
       await cluster.seqctl('arbiter', 'pause', '--yes', '--reason', MARKUP);
       await open(cluster.consoleUrl, { viewport: { width: 360, height: 740 }, colorScheme: 'dark' });
@@ -165,6 +183,7 @@ describe('the console in a browser', function () {
       await server.close();
     }
     await sees('#health', 'disconnected');
+    await sees('#stableLagMs .big', 'unknown');
   });
 
   describe('of a cluster with TLS', () => {
@@ -188,6 +207,9 @@ describe('the console in a browser', function () {
       await sees('#allocs', 'a1serving');
       await page.reload();
       await sees('#checks', 'a1 listen: 29 days left');
+      await sees('#gateways tr', /g1up.*http/);
+      await cluster.stopGateway();
+      await page.locator('#gateways').waitFor({ state: 'hidden' });
     });
 
     it('lets a client certificate in', async () => {
@@ -197,13 +219,13 @@ describe('the console in a browser', function () {
         clientCertificates: [{ origin, cert: Buffer.from(monitor.cert), key: Buffer.from(monitor.key) }],
       });
       await sees('#summary', 'AllocSvr a1 only');
-      await sees('#stores a', 's1');
+      expect(await page.getByRole('link', { name: 's1' }).getAttribute('href')).to.equal(`//${new URL(cluster.storeOrigin).host}/console/`);
     });
   });
 });
 
-/** Runs one store and one AllocSvr in this process. */
-async function startSecureCluster(): Promise<{ storeOrigin: string; allocOrigin: string; monitor: KeyedCertificate; stop(): Promise<void> }> {
+/** Runs one store, one AllocSvr and one gateway in this process. */
+async function startSecureCluster() {
   const folder = mkdtempSync(join(tmpdir(), 'seqsvr-console-'));
   const save = (text: string): string => {
     const path = join(folder, random.id128());
@@ -241,9 +263,12 @@ async function startSecureCluster(): Promise<{ storeOrigin: string; allocOrigin:
   const running: Running[] = [];
   for (const config of configs)
     running.unshift(await (config.role === 'store' ? serveStore(config, context) : serveAlloc(config as AllocConfig, context)));
+  const gateway = { role: 'gateway', name: 'g1', httpListen: '127.0.0.1:0', endpoints: [listen], tls: files(await leaf('gateway', 'g1')) };
+  running.unshift(await serveGateway(parseConfig(JSON.stringify(gateway), 'node.yaml') as GatewayConfig, context));
+  const stopGateway = () => running.shift()?.stop();
   const stop = async (): Promise<void> => {
     for (const node of running) await node.stop();
     rmSync(folder, { recursive: true });
   };
-  return { storeOrigin: `https://${storeAdmin}`, allocOrigin: `https://${allocAdmin}`, monitor: await leaf('monitor', 'ada'), stop };
+  return { storeOrigin: `https://${storeAdmin}`, allocOrigin: `https://${allocAdmin}`, monitor: await leaf('monitor', 'ada'), stopGateway, stop };
 }

@@ -66,9 +66,10 @@ export function panelExpressions(root = projectRoot): { readonly title: string; 
 
 /** The pages of a StoreSvr and an AllocSvr, as their registries render them before the node runs, and what else the program writes for Prometheus. */
 export async function shownMetrics(): Promise<ReadonlyMap<string, Shown>> {
-  const pages = [storeTelemetry({ version: 'x', dataDir: '.' }).metrics, allocTelemetry({ version: 'x', clock: systemClock }).metrics].map(
-    (metrics) => metrics.render(),
-  );
+  const pages = [
+    storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' }).metrics,
+    allocTelemetry({ name: 'a1', version: 'x', clock: systemClock }).metrics,
+  ].map((metrics) => metrics.render());
   // What a backup's schedule writes for a node exporter has no registry.
   const schedule = readFileSync(join(projectRoot, 'src/cli/snapshot/schedule.ts'), 'utf8');
   const written = [...schedule.matchAll(/# TYPE (\w+) (\w+)/g)].map(([, name = '', type = '']): [string, Shown] => [

@@ -33,9 +33,16 @@ export const CONSOLE_MUTANTS: readonly Mutant[] = [
   mutant('console-trusts-silent-owner', {
     rule: 'the uids of a silent owner are not served',
     file: 'console/overview.ts',
-    from: ' && !idle.has(alloc)',
-    to: '',
+    from: "renewing.has(alloc) ? 'served' : 'unserved'",
+    to: "'served'",
     test: ['console/overview.test.ts', 'of the uids for 3s'],
+  }),
+  mutant('console-reports-unseen-calls-as-fine', {
+    rule: 'the error rate is unknown while an owner is silent',
+    file: 'console/traffic.ts',
+    from: 'isPartial && figure === 0',
+    to: 'false',
+    test: ['console/overview.test.ts', 'zero errors'],
   }),
   mutant('console-load-misses-disorder', {
     rule: 'the checker counts a number that goes back',

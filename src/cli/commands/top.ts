@@ -10,6 +10,7 @@ import {
   percentText,
   type Sample,
 } from '../../console/overview.js';
+import type { GatewayRow } from '../../console/traffic.js';
 import type { RoutingTable } from '../../model/routing.js';
 import { ChannelPool } from '../../rpc/client/channel-pool.js';
 import { PlacementServiceService as Placement } from '../../rpc/gen/seqsvr/v1/placement.js';
@@ -26,7 +27,7 @@ import { WATCH_OPTIONS, watching } from '../watch.js';
 const STRIP_WIDTH = 72;
 /** The letters that stand for AllocSvrs in the strip. Further AllocSvrs are '+', and listed only with `-o wide`. */
 const LETTERS = 'ABCDEFGHIJKLMNOP';
-/** How many problems, and details of each check, are listed without `-o wide`. */
+/** How many details of each check are listed without `-o wide`. */
 const DETAILS_MAX = 3;
 const MARKS = { ok: 'ok', warn: 'warn', bad: 'fail', none: '' } as const;
 
@@ -131,6 +132,15 @@ const STORE_COLUMNS: readonly Column<NodeRow>[] = [
   { title: 'CONSOLE', cell: ({ adminAddress }) => adminAddress ?? '' },
 ];
 
+const GATEWAY_COLUMNS: readonly Column<GatewayRow>[] = [
+  { title: 'GATEWAY', cell: ({ name }) => name },
+  { title: 'STATE', cell: ({ state }) => state },
+  { title: 'PROTOCOLS', cell: ({ protocols }) => protocols.join(',') },
+  { title: 'FORWARDED/S', cell: ({ servedPerSecond }) => figureText(servedPerSecond) },
+  { title: 'REFUSED/S', cell: ({ refusedPerSecond }) => figureText(refusedPerSecond) },
+  { title: 'WAITING', cell: ({ waitingCount }) => figureText(waitingCount) },
+];
+
 const DECISION_COLUMNS: readonly Column<Decision>[] = [
   { title: 'DECIDED', cell: ({ atUnixMs }) => `${isoTime(atUnixMs).slice(0, 19)}Z` },
   { title: 'KIND', cell: ({ kind }) => kind },
@@ -140,7 +150,7 @@ const DECISION_COLUMNS: readonly Column<Decision>[] = [
 
 /** Renders an overview for a terminal. Unless `isWide` is set, long lists are shortened. */
 export function topText(overview: Overview, isWide: boolean): string {
-  const { clusterId, health, summary, problems, next, traffic, uidRanges, keyRanges, checks } = overview;
+  const { clusterId, health, summary, problems, warnings, next, traffic, gateways, uidRanges, keyRanges, checks } = overview;
   const shorten = (items: readonly string[]): readonly string[] =>
     isWide || items.length <= DETAILS_MAX ? items : [...items.slice(0, DETAILS_MAX), `and ${items.length - DETAILS_MAX} more`];
   const rank = ({ state = '' }: NodeRow): number => ['serving', 'gone'].indexOf(state);
@@ -149,10 +159,12 @@ export function topText(overview: Overview, isWide: boolean): string {
   const lines = [
     `cluster ${clusterId} is ${health}`,
     summary,
-    ...shorten(problems).map((problem) => `  ${problem}`),
+    ...[...problems, ...warnings].map((problem) => `  ${problem}`),
     ...(next === undefined ? [] : [`next: ${next.command}   # ${next.why}`]),
     '',
     `numbers/s ${figureText(traffic.numbersPerSecond)}   p99 ${figureText(traffic.latencyP99Ms)} ms   raises/s ${figureText(traffic.raisesPerSecond)}`,
+    `error rate ${traffic.errorRate === undefined ? '-' : percentText(traffic.errorRate)}   refused/s ${figureText(traffic.refusedPerSecond)}   waiting ${figureText(traffic.waitingCount)}`,
+    ...(traffic.isPartial ? ['these figures lack the calls for uids whose owner does not serve or report'] : []),
     `uids [${stripOf(uidRanges, letters)}]`,
     ...(keyRanges.length === 0 ? [] : [`keys [${stripOf(keyRanges, letters)}]`]),
     '',
@@ -167,6 +179,7 @@ export function topText(overview: Overview, isWide: boolean): string {
     lines.map((line) => `${line.replaceAll(/\p{Cc}+/gu, ' ')}\n`).join(''),
     renderTable(STORE_COLUMNS, overview.stores),
     allocTable(allocs, letters, isWide),
+    ...(gateways.length === 0 ? [] : [renderTable(GATEWAY_COLUMNS, gateways)]),
     renderTable(DECISION_COLUMNS, overview.decisions),
   ].join('\n');
 }
@@ -174,7 +187,7 @@ export function topText(overview: Overview, isWide: boolean): string {
 function allocTable(allocs: readonly NodeRow[], letters: ReadonlyMap<string, string>, isWide: boolean): string {
   const columns: readonly Column<NodeRow>[] = [
     { title: 'ALLOCSVR', cell: ({ name }) => `${letters.get(name)} ${name}` },
-    { title: 'STATE', cell: ({ state }) => state ?? '' },
+    { title: 'STATE', cell: ({ state = '', condition }) => (condition === undefined ? state : `${state} (${condition})`) },
     { title: 'SHARE', cell: ({ share = 0 }) => percentText(share) },
     { title: 'SECTIONS', cell: ({ sections }) => numberText(sections) },
     { title: 'NUMBERS/S', cell: ({ numbersPerSecond }) => figureText(numbersPerSecond) },
@@ -184,16 +197,17 @@ function allocTable(allocs: readonly NodeRow[], letters: ReadonlyMap<string, str
   return `${renderTable(columns, shown)}${shown.length < allocs.length ? `+ ${allocs.length - shown.length} more; -o wide lists all\n` : ''}`;
 }
 
-/** Draws ranges as their owners' letters. A cell with any unserved section is '!'. */
+/** Draws ranges as their owners' letters. A cell with any unserved section is '!', and one of unknown service is '?'. */
 function stripOf(ranges: readonly OwnedRange[], letters: ReadonlyMap<string, string>): string {
   const total = ranges.reduce((sum, { sectionCount }) => sum + sectionCount, 0);
   const cells: string[] = [];
   let section = 0;
-  for (const { sectionCount, alloc, isServed } of ranges) {
+  for (const { sectionCount, alloc, isServed, isUnknown } of ranges) {
     const first = Math.floor((section * STRIP_WIDTH) / total);
     section += sectionCount;
     for (let cell = first; cell < (section * STRIP_WIDTH) / total; cell += 1)
-      cells[cell] = isServed ? (cells[cell] ?? letters.get(alloc) ?? '+') : '!';
+      if (isServed) cells[cell] ??= letters.get(alloc) ?? '+';
+      else cells[cell] = isUnknown && cells[cell] !== '!' ? '?' : '!';
   }
   return cells.join('');
 }

@@ -21,6 +21,8 @@ const WRITER_EVERY = 8;
 const WRITE_MS = 20;
 /** The pause between two rounds, which leaves most of the CPU to the cluster. */
 const ROUND_PAUSE_MS = 25;
+/** A call of the load counts as waiting once it has taken this long. */
+const WAITING_AFTER_MS = 500;
 /** The load stops once no page has asked for the overview for this long. */
 const UNWATCHED_LIMIT_MS = 600_000;
 /** How many numbers of a uid are remembered. An older number that returns still counts as an order violation. */
@@ -119,6 +121,7 @@ export class CheckedLoad {
   readonly #options: LoadOptions;
   readonly #received: readonly Received[];
   readonly #counts = { checkedCount: 0, repeatCount: 0, violationCount: 0, failedCount: 0 };
+  readonly #inFlight = new Set<{ readonly startedMs: number }>();
   /** Identifies the current run, so that a quick stop and start does not double the load. */
   #run: symbol | undefined;
   #watchedAtMs = 0;
@@ -128,9 +131,11 @@ export class CheckedLoad {
     this.#received = options.uids.map((uid) => ({ uid, recent: new Set(), highest: 0n }));
   }
 
-  /** The counts cover all runs. */
-  get stats(): Readonly<Record<'checkedCount' | 'repeatCount' | 'violationCount' | 'failedCount', number> & { isRunning: boolean }> {
-    return { isRunning: this.#run !== undefined, ...this.#counts };
+  /** The counts cover all runs. In an outage, calls wait for a long time before they fail. */
+  get stats(): Readonly<Record<'checkedCount' | 'repeatCount' | 'violationCount' | 'failedCount' | 'waitingCount', number> & { isRunning: boolean }> {
+    const nowMs = this.#options.clock.nowMs();
+    const waitingCount = [...this.#inFlight].filter(({ startedMs }) => nowMs - startedMs >= WAITING_AFTER_MS).length;
+    return { isRunning: this.#run !== undefined, ...this.#counts, waitingCount };
   }
 
   start(): void {
@@ -161,6 +166,8 @@ export class CheckedLoad {
 
   async #call(received: Received): Promise<void> {
     const floor = received.highest;
+    const call = { startedMs: this.#options.clock.nowMs() };
+    this.#inFlight.add(call);
     try {
       const seq = await this.#options.next(received.uid);
       this.#counts.checkedCount += 1;
@@ -171,6 +178,8 @@ export class CheckedLoad {
     } catch (error) {
       if (!SeqError.is(error)) throw error;
       this.#counts.failedCount += 1;
+    } finally {
+      this.#inFlight.delete(call);
     }
   }
 }

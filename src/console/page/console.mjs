@@ -1,20 +1,23 @@
 // Polls the overview, and handles signing in and the controls of a dev cluster.
 import { OwnershipMap, Tile } from './charts.mjs';
 import { element, find, numberText, render } from './dom.mjs';
-import { showHealth, showPanels, showRunbook } from './panels.mjs';
+import { linkTo, showAllocs, showHealth, showPanels, showRunbook } from './panels.mjs';
 
 const RETRY_MS = 1_000;
 const REQUEST_LIMIT_MS = 15_000;
 /** The page is greyed out if a refresh takes this long, so that old data does not pass for current. */
 const STALE_AFTER_MS = 4_000;
 
-const drawings = [
-  new Tile('numbersPerSecond', ''),
-  new Tile('latencyP99Ms', 'ms'),
-  new Tile('raisesPerSecond', ''),
-  new Tile('stableLagMs', 'ms'),
-  new OwnershipMap(),
+const tiles = [
+  new Tile('numbersPerSecond'),
+  new Tile('errorRate', { unit: '%', scale: 100, isTrouble: true }),
+  new Tile('refusedPerSecond', { isTrouble: true, isCount: true }),
+  new Tile('waitingCount', { isCount: true }),
+  new Tile('latencyP99Ms', { unit: 'ms' }),
+  new Tile('raisesPerSecond'),
+  new Tile('stableLagMs', { unit: 'ms' }),
 ];
+const drawings = [...tiles, new OwnershipMap()];
 let overview;
 
 onSubmit('#sign-in', ({ token }) => {
@@ -25,7 +28,7 @@ onSubmit('#sign-in', ({ token }) => {
   void poll();
 });
 onSubmit('#take', (fields) => void takeNumber(fields).catch(showRefusal));
-find('#filter').addEventListener('input', () => showPanels(overview));
+find('#filter').addEventListener('input', () => showAllocs(overview));
 find('main').addEventListener('click', ({ target }) => {
   if (target.dataset.act !== undefined && target.ariaDisabled !== 'true') call('POST', target.dataset.act).catch(showRefusal);
 });
@@ -38,7 +41,8 @@ void poll();
 async function poll() {
   for (;;) {
     try {
-      if (!document.hidden) await refresh();
+      if (document.hidden) showStale('unknown', 'A hidden tab is not refreshed.');
+      else await refresh();
     } catch (error) {
       if (error.status === 401 || error.status === 403) {
         askForToken(error);
@@ -52,7 +56,7 @@ async function poll() {
 
 async function refresh() {
   const main = find('main');
-  const timer = setTimeout(() => main.classList.add('stale'), STALE_AFTER_MS);
+  const timer = setTimeout(() => showStale('unknown', `${location.host} does not answer. Waiting.`), STALE_AFTER_MS);
   overview = await call('GET', 'overview').finally(() => clearTimeout(timer));
   main.hidden = false;
   main.classList.remove('stale');
@@ -84,15 +88,23 @@ function askForToken({ status, message }) {
 }
 
 function showOutage({ status, message }) {
-  const age = overview === undefined ? '' : ` The page shows the state at ${new Date(overview.atUnixMs).toLocaleTimeString('en-GB')}.`;
-  showHealth(status === undefined ? 'disconnected' : 'unknown');
-  render('#summary');
-  showNotice(`No data from ${location.host}: ${message}. Retrying.${age}`);
-  find('main').classList.add('stale');
+  showStale(status === undefined ? 'disconnected' : 'unknown', `No data from ${location.host}: ${message}. Retrying.`);
 }
 
-function showNotice(text) {
-  render('#notice', text);
+/** Losing this node says nothing about the cluster, so the notice links to the other stores. */
+function showStale(word, why) {
+  showHealth(word);
+  render('#summary');
+  find('main').classList.add('stale');
+  for (const tile of tiles) tile.showUnknown();
+  const age = overview !== undefined && ` The page shows the state at ${new Date(overview.atUnixMs).toLocaleTimeString('en-GB')}.`;
+  const others = (overview?.stores ?? []).filter(({ adminAddress = location.host }) => adminAddress !== location.host);
+  const links = others.flatMap((store) => [' ', linkTo(store)]);
+  showNotice(why, age, others.length > 0 && ' The cluster may still be serving. Other consoles:', links);
+}
+
+function showNotice(text, ...more) {
+  render('#notice', text, ...more);
   find('#notice').hidden = text === '';
 }
 

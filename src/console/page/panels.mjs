@@ -4,7 +4,6 @@ import { element, find, numberText, percentText, render } from './dom.mjs';
 
 /** A longer table of AllocSvrs gets a filter, and lists those in trouble first. */
 const SHORT_TABLE_MAX = 16;
-const PROBLEMS_MAX = 4;
 /** More details of a check are folded away. */
 const OPEN_DETAILS_MAX = 2;
 const MARKS = { ok: '✓', warn: '!', bad: '✕', none: '–' };
@@ -16,6 +15,10 @@ const TONES = {
   follower: 'none',
   learner: 'none',
   gone: 'none',
+  removed: 'none',
+  up: 'ok',
+  failing: 'bad',
+  noLease: 'bad',
   unavailable: 'bad',
   unreachable: 'bad',
   quarantined: 'bad',
@@ -23,6 +26,11 @@ const TONES = {
   disconnected: 'bad',
 };
 const toneOf = (word) => TONES[word] ?? 'warn';
+const REFUSED = {
+  title: 'Refused/s',
+  cell: ({ refusedPerSecond }) => element('span', { class: refusedPerSecond > 0 ? 'bad' : undefined }, numberText(refusedPerSecond)),
+};
+const WAITING = { title: 'Waiting', cell: ({ waitingCount }) => numberText(waitingCount) };
 
 export function showHealth(word) {
   render('#health', word);
@@ -37,6 +45,8 @@ export function showPanels(overview) {
   render('#identity', `${playground ? 'dev cluster' : 'cluster'} ${clusterId.slice(0, 8)} · routing version ${routingVersion}`);
   showStores(overview);
   showAllocs(overview);
+  showGateways(overview);
+  find('#partial').hidden = !overview.traffic.isPartial;
   find('#history').hidden = scope !== 'cluster';
   render('#decisions', decisions.map(decisionOf));
   showProblems(overview);
@@ -59,12 +69,14 @@ function showStores({ scope, stores, playground }) {
   showTable('#stores', nodeColumns(name, figures, playground), stores);
 }
 
-function showAllocs({ allocs, playground }) {
+export function showAllocs({ allocs, playground }) {
   const name = { title: 'Name', cell: (node) => [swatchOf(node.name), linkTo(node)] };
   const figures = [
     { title: 'Share', cell: ({ share }) => percentText(share) },
     { title: 'Sections', class: 'minor', cell: ({ sections }) => numberText(sections) },
     { title: 'Numbers/s', class: 'minor', cell: ({ numbersPerSecond }) => numberText(numbersPerSecond) },
+    { ...REFUSED, class: 'minor' },
+    { ...WAITING, class: 'minor' },
   ];
   const filter = find('#filter');
   filter.hidden = allocs.length <= SHORT_TABLE_MAX;
@@ -72,6 +84,21 @@ function showAllocs({ allocs, playground }) {
   const matches = (node) => `${node.name} ${node.state}`.toLowerCase().includes(filter.value.toLowerCase());
   const rows = filter.hidden ? allocs : allocs.filter(matches).sort((one, other) => rank(one) - rank(other));
   showTable('#allocs', nodeColumns(name, figures, playground), rows);
+}
+
+function showGateways({ gateways }) {
+  const columns = [
+    { title: 'Name', cell: ({ name, host }) => element('span', { title: `on ${host}` }, name) },
+    { title: 'State', cell: (gateway) => stateOf(gateway) },
+    { title: 'Runs on', class: 'minor', cell: ({ role, host }) => (role === 'alloc' ? 'the AllocSvr' : host) },
+    { title: 'Protocols', class: 'minor', cell: ({ protocols }) => protocols.join(', ') },
+    { title: 'Forwarded/s', class: 'minor', cell: ({ servedPerSecond }) => numberText(servedPerSecond) },
+    REFUSED,
+    WAITING,
+  ];
+  find('#gateway-card').hidden = gateways.length === 0;
+  const rank = ({ state }) => Number(state === 'up');
+  showTable('#gateways', columns, gateways.length > SHORT_TABLE_MAX ? gateways.toSorted((one, other) => rank(one) - rank(other)) : gateways);
 }
 
 function nodeColumns(name, figures, playground) {
@@ -94,13 +121,16 @@ function showTable(target, columns, rows) {
   render(target, element('thead', {}, head), element('tbody', {}, body));
 }
 
-function linkTo({ name, address, adminAddress }) {
+export function linkTo({ name, address, adminAddress }) {
   return adminAddress === undefined ? name : element('a', { href: `//${adminAddress}/console/`, title: address }, name);
 }
 
 /** The supervisor of a dev cluster knows why a node does not respond. */
-function stateOf({ state, error }, processState = 'running') {
-  const word = processState === 'running' ? state : processState;
+function stateOf({ state, condition, isRenewing, error }, processState = 'running') {
+  // A condition says more than 'serving' or 'gone', but must not hide a fault.
+  const reported = toneOf(state) === 'bad' ? state : (condition ?? state);
+  const seen = isRenewing ? 'out of reach' : reported;
+  const word = processState === 'running' ? seen : processState;
   return element('span', { class: `pill ${toneOf(word)}`, title: error }, word === 'noLease' ? 'no lease' : word);
 }
 
@@ -117,23 +147,25 @@ function buttonsOf(name, processState = 'down') {
 function decisionOf({ atUnixMs, kind, reason, sectionCount }) {
   const at = new Date(atUnixMs);
   const day = at.toDateString() === new Date().toDateString() ? '' : `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} `;
+  const sections = sectionCount > 0 && `, ${numberText(sectionCount)} section${sectionCount === 1 ? '' : 's'}`;
   return element(
     'li',
     {},
     element('time', { class: 'soft small', title: at.toISOString() }, day, at.toLocaleTimeString('en-GB')),
-    element('span', { class: 'minor' }, element('span', { class: 'pill none' }, kind)),
-    element('span', {}, reason),
-    element('span', { class: 'soft small minor' }, sectionCount > 0 && `${numberText(sectionCount)} section${sectionCount === 1 ? '' : 's'}`),
+    element('div', {}, reason, element('p', { class: 'soft small' }, kind, sections)),
   );
 }
 
-function showProblems({ problems, next }) {
+function showProblems({ problems, warnings, next }) {
+  const counted = (items, noun) => (items.length === 0 ? [] : [`${items.length} ${noun}${items.length === 1 ? '' : 's'}`]);
+  find('#trouble').hidden = problems.length + warnings.length === 0 && next === undefined;
+  render('#trouble h2', [...counted(problems, 'problem'), ...counted(warnings, 'warning')].join(', ') || 'Needs attention');
   render(
     '#problems',
-    problems.slice(0, PROBLEMS_MAX).map((problem) => element('li', {}, problem)),
-    problems.length > PROBLEMS_MAX && element('li', {}, `and ${problems.length - PROBLEMS_MAX} more`),
-    next !== undefined && element('li', {}, 'Next: ', element('code', {}, next.command), ` ${next.why}`),
+    problems.map((problem) => element('li', { class: 'problem' }, problem)),
+    warnings.map((warning) => element('li', {}, warning)),
   );
+  render('#next', next !== undefined && ['Next: ', element('code', {}, next.command), ` ${next.why}`]);
 }
 
 function checkOf({ title, value, verdict, details, runbook }) {
@@ -154,17 +186,19 @@ function checkOf({ title, value, verdict, details, runbook }) {
   );
 }
 
-function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failedCount }) {
+function showLoad({ isRunning, checkedCount, repeatCount, violationCount, failedCount, waitingCount }) {
   render('#load', isRunning ? 'Stop load' : 'Start load');
   find('#load').dataset.act = isRunning ? 'load/stop' : 'load/start';
-  const clean = checkedCount > 0 ? 'ok' : 'none';
+  // A zero is good news only while calls get answers.
+  const clean = isRunning && checkedCount > 0 && waitingCount === 0 ? 'ok' : 'none';
   const figure = (title, count, tone) =>
     element('div', {}, element('dt', { class: 'soft small' }, title), element('dd', { class: `big ${count > 0 ? tone : clean}` }, numberText(count)));
   render(
     '#checker',
     figure('Repeats', repeatCount, 'bad'),
     figure('Order violations', violationCount, 'bad'),
-    figure('Failed calls', failedCount, 'warn'),
+    figure('Failed calls', failedCount, 'bad'),
+    figure('Waiting calls', waitingCount, 'bad'),
   );
   render('#checked', checkedCount > 0 ? `${numberText(checkedCount)} numbers checked. Kill anything.` : 'Start the load, then kill any process.');
 }

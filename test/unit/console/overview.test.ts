@@ -29,8 +29,19 @@ describe('the overview', () => {
     ['Not served', '100% of the uids for at least 0s', 'bad', { silent: ['s1'], alloc: { isServing: false } }],
     ['Quorum', '1 of 3 stores may fail', 'ok', {}],
     ['Quorum', 'no further store may fail', 'warn', { silent: ['s3'] }],
-    ['Quorum', 'only 1 of 3 stores respond', 'bad', { silent: ['s2', 's3'] }],
+    ['Quorum', 'only 1 of 3 stores respond here', 'warn', { silent: ['s2', 's3'] }],
     ['Quorum', 'no store leads', 'bad', { silent: ['s1'] }],
+    ['Quorum', 'no store leads', 'bad', { silent: ['s1', 's2'], alloc: { isServing: false } }],
+    ['Quorum', 'no leader responds here', 'warn', { silent: ['s1', 's2'] }],
+    ['Quorum', 'no leader responds here', 'warn', { silent: ['s1'], store: { leaderId: 1 } }],
+    ['Not served', 'unknown for 50% of the uids', 'none', { silent: ['s1', 'a1'] }],
+    ['Redundancy', '1 AllocSvr may fail', 'ok', {}],
+    ['Redundancy', 'no spare AllocSvr', 'warn', { silent: ['a1'] }],
+    ['Redundancy', '1 AllocSvr may fail', 'warn', { allocCount: 3, silent: ['a3'] }],
+    ['Redundancy', 'unknown', 'none', { silent: ['a1'], heardMsAgo: 300n }],
+    ['Readers', 'unknown', 'none', { alloc: { isServing: false } }],
+    ['Last backup', 'unknown', 'none', { silent: ['s3'] }],
+    ['Alarms', 'none on the nodes that respond', 'none', { silent: ['s3'] }],
     ['Arbiter', 'paused for 42s', 'warn', { store: { pause: { reason: 'ada', sinceUnixMs: ago(42_000) } } }],
     ['Arbiter', 'blocked', 'bad', { store: { heldBackBy: 'too many are silent' } }],
     ['Arbiter', 'not reported', 'none', { store: { level: undefined } }],
@@ -60,6 +71,51 @@ describe('the overview', () => {
     expect((await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n })).summary).to.include('none responds here');
   });
 
+  it('does not call the cluster unavailable if its AllocSvrs are only out of reach', async () => {
+    const hidden = await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 300n });
+    expect([hidden.health, hidden.next?.command]).to.deep.equal(['unknown', 'seqctl cluster status']);
+    expect(await overviewAfter({ silent: ['s1', 's2', 'a1', 'a2'] })).to.include({ health: 'unknown', unservedShare: 0, unknownShare: 1 });
+    expect(await overviewAfter({ silent: ['a1', 'a2'], heardMsAgo: 3_000n })).to.include({ health: 'unavailable', unservedShare: 1 });
+  });
+
+  describe('of the calls', () => {
+    const calls = (servedCount: number, refusedCount: number, waitingCount = 0) => ({ servedCount, refusedCount, waitingCount });
+    const later = { uptimeMs: 2_000n };
+    const gateway = { name: 'g1', host: 'h', version: '0.3.0', protocols: ['http'], uptimeMs: 0n, heardMsAgo: 0, calls: calls(0, 0) };
+
+    it('has an error rate, and the refused and the waiting calls', async () => {
+      const { traffic } = await overviewAfter({ vitals: { calls: calls(10, 10) } }, { status: later, vitals: { calls: calls(40, 20, 3) } });
+      expect(traffic).to.include({ errorRate: 0.25, refusedPerSecond: 10, waitingCount: 6, isPartial: false });
+    });
+
+    it('takes no quick refusal for a good latency', async () => {
+      const alloc = { isServing: false };
+      const refusing = { alloc, status: later, vitals: { calls: calls(0, 50), replyCounts: [50] } };
+      const { traffic } = await overviewAfter({ alloc, vitals: { calls: calls(0, 0) } }, refusing);
+      expect(traffic).to.include({ errorRate: 1, latencyP99Ms: undefined, stableLagMs: undefined });
+    });
+
+    it('does not report zero errors while an owner is silent', async () => {
+      const silent = ['a1'];
+      const { traffic } = await overviewAfter({ silent, vitals: { calls: calls(0, 0) } }, { silent, status: later, vitals: { calls: calls(9, 0) } });
+      expect(traffic).to.include({ isPartial: true, errorRate: undefined, refusedPerSecond: undefined, waitingCount: undefined });
+    });
+
+    it('sees through the gateways when all AllocSvrs are dead, and keeps their rates between two reports', async () => {
+      const silent = ['a1', 'a2'];
+      const failing = { silent, vitals: { gateways: [{ ...gateway, ...later, calls: calls(0, 8, 5) }] } };
+      const { traffic, gateways } = await overviewAfter({ silent, vitals: { gateways: [gateway] } }, failing, failing);
+      expect(traffic).to.include({ errorRate: 1, refusedPerSecond: 4, waitingCount: 5, numbersPerSecond: undefined });
+      expect(gateways.map(({ name, state }) => [name, state])).to.deep.equal([['g1', 'failing']]);
+    });
+
+    it('warns of a silent gateway, and drops its old figures', async () => {
+      const { gateways, warnings } = await overviewAfter({ vitals: { gateways: [{ ...gateway, heardMsAgo: 6_000, calls: calls(0, 0, 5) }] } });
+      expect(gateways[0]).to.include({ state: 'silent' }).and.not.have.property('waitingCount');
+      expect(warnings.join()).to.include('the gateway g1 on h no longer reports');
+    });
+  });
+
   it('times each outage from its own beginning', async () => {
     const down = { silent: ['a1'] };
     expect((await overviewAfter(down, down, {}, down, down)).summary).to.include('50% of the uids for 2s');
@@ -81,6 +137,10 @@ describe('the overview', () => {
 
   it('links to an admin port on a wildcard by the host of its node', async () => {
     expect((await overviewAfter({ status: { adminAddress: '0.0.0.0:9' } })).stores[1]?.adminAddress).to.equal('s2.test:9');
+  });
+
+  it('does not link to the loopback address of another machine', async () => {
+    expect((await overviewAfter({ status: { adminAddress: '127.0.0.1:9' } })).stores[1]?.adminAddress).to.equal(undefined);
   });
 
   it('shares one sample among all viewers, but does not keep a failed one', async () => {
@@ -111,6 +171,13 @@ describe('seqctl top', () => {
       .to.match(/^A a299 +unreachable/m)
       .and.include('+ 284 more');
     expect(topText(overview, true)).to.match(/^\+ a300 +serving/m);
+  });
+
+  it('hides no problem, and marks uids of unknown service', async () => {
+    const overview = await overviewAfter({ allocCount: 5, silent: ['s1', 'a2', 'a3', 'a4', 'a5'] });
+    expect(topText(overview, false))
+      .to.match(/^uids \[A{36}\?{36}\]$/m)
+      .and.include('a5 does not answer');
   });
 
   it('passes no control characters to the terminal', async () => {

@@ -1,4 +1,5 @@
 import { expect } from 'chai';
+import { systemClock } from '../../../src/base/clock.js';
 import { storeTelemetry } from '../../../src/daemon/telemetry.js';
 import { DriverStats } from '../../../src/raft/driver/stats.js';
 import { NO_SERVER_STATS } from '../../../src/rpc/server/server.js';
@@ -41,7 +42,7 @@ describe('storeTelemetry', () => {
     }) as unknown as StoreServer;
 
   it('counts a decision on the node that made it only, so that the sum over all stores is right', async () => {
-    const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
+    const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     for (const isLeading of [false, true]) {
       telemetry.watch(serverThat(isLeading));
       telemetry.observe({ type: 'sectionsAssigned', sectionCount: 3, reason: 'lease over: a', version: '1.1' });
@@ -53,7 +54,7 @@ describe('storeTelemetry', () => {
   });
 
   it('shows what the gates of its ports have counted, 0 before the node serves', async () => {
-    const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
+    const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const shown = async (): Promise<Record<string, number>> => {
       const page = readPage(await telemetry.metrics.render());
       return Object.fromEntries([...page].filter(([name]) => /^seqsvr_(connections|calls)_/.test(name)).flatMap(([, { samples }]) => [...samples]));
@@ -80,7 +81,7 @@ describe('storeTelemetry', () => {
   });
 
   it('shows what the gates of a quarantined node have counted, and that it is one, until a StoreSvr runs', async () => {
-    const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
+    const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const shown = async (): Promise<(number | undefined)[]> => {
       const page = readPage(await telemetry.metrics.render());
       return ['seqsvr_store_quarantined', 'seqsvr_connections_open'].map((name) => page.get(name)?.samples.get(name));
@@ -93,7 +94,7 @@ describe('storeTelemetry', () => {
   });
 
   it('shows the members, and what only a leader knows of them on the leader alone', async () => {
-    const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
+    const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const names = ['raft_is_learner', 'raft_members', 'raft_members_active', 'raft_lag_entries_max', 'store_log_entries'].map(
       (name) => `seqsvr_${name}`,
     );
@@ -108,7 +109,7 @@ describe('storeTelemetry', () => {
   });
 
   it('shows the heartbeats to the others under their names, and keeps when a backup was taken', async () => {
-    const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
+    const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     telemetry.watch(serverThat(true));
     tally.heartbeatSent(3, 0);
     tally.heartbeatSent(3, 100);
@@ -121,7 +122,7 @@ describe('storeTelemetry', () => {
   });
 
   it('is not ready before the node runs, nor while the cluster is not founded', () => {
-    const telemetry = storeTelemetry({ version: 'x', dataDir: '.' });
+    const telemetry = storeTelemetry({ version: 'x', clock: systemClock, dataDir: '.' });
     const passed = (): boolean[] => telemetry.checks.map((check) => check.isPassed());
     expect(passed()).to.deep.equal([false, false]);
     telemetry.watch(serverThat(false));

@@ -33,7 +33,7 @@ describe('allocTelemetry', () => {
         },
       },
     } as unknown as AllocServer;
-    const telemetry = allocTelemetry({ version: 'x', clock: new VirtualClock() });
+    const telemetry = allocTelemetry({ name: 'a1', version: 'x', clock: new VirtualClock() });
     telemetry.watch(server);
     const page = await telemetry.metrics.render();
     expect(page).to.contain('seqsvr_alloc_users_resident 1024').and.to.contain('seqsvr_alloc_headroom_ratio_min 0.5');

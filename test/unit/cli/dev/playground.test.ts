@@ -31,7 +31,15 @@ describe("the console's load", () => {
       await clock.elapse(30);
       load.stop();
       await clock.elapse(30);
-      expect(load.stats).to.deep.equal({ isRunning: false, checkedCount: 16, repeatCount: 0, violationCount: 0, failedCount: 0, ...counts });
+      expect(load.stats).to.deep.equal({
+        isRunning: false,
+        checkedCount: 16,
+        repeatCount: 0,
+        violationCount: 0,
+        failedCount: 0,
+        waitingCount: 0,
+        ...counts,
+      });
       await expectIdle(clock);
     });
   }

@@ -1,0 +1,64 @@
+import type { Clock } from '../base/clock.js';
+import { SeqError, show } from '../base/errors.js';
+import { parseName } from '../model/ids.js';
+import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+
+/** How often a gateway reports to each store. */
+export const CHECK_IN_EVERY_MS = 2_000;
+/** A gateway counts as silent once it has missed two reports. */
+export const SILENT_AFTER_MS = 3 * CHECK_IN_EVERY_MS;
+/** A gateway that died is listed for this long. Nobody removes it, because it is no member of the cluster. */
+export const FORGET_AFTER_MS = 600_000;
+/** Further gateways are rejected, unless one has fallen silent. */
+export const GATEWAYS_MAX = 256;
+/** The limit of a gateway's host, version and protocols together, in characters. */
+const TEXT_MAX = 400;
+
+/** The gateways that have checked in with one store. The list exists only in memory, and only the console uses it. */
+export class GatewayList {
+  readonly #clock: Clock;
+  /** Ordered by `atMs`. */
+  readonly #reports = new Map<string, { readonly atMs: number; readonly status: GatewayStatus }>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Throws INVALID_ARGUMENT for a malformed status, and RESOURCE_EXHAUSTED beyond GATEWAYS_MAX. */
+  record(status: GatewayStatus): void {
+    checkStatus(status);
+    const atMs = this.#clock.nowMs();
+    this.forget(status);
+    const [oldest] = this.#reports.values();
+    if (oldest !== undefined && this.#reports.size >= GATEWAYS_MAX) {
+      if (atMs - oldest.atMs < SILENT_AFTER_MS) throw new SeqError('RESOURCE_EXHAUSTED', `a store lists at most ${GATEWAYS_MAX} gateways`);
+      this.forget(oldest.status);
+    }
+    this.#reports.set(gatewayIdOf(status), { atMs, status });
+  }
+
+  forget(status: GatewayStatus): void {
+    this.#reports.delete(gatewayIdOf(status));
+  }
+
+  list(): GatewayStatus[] {
+    const nowMs = this.#clock.nowMs();
+    return [...this.#reports.values()]
+      .map(({ atMs, status }) => ({ ...status, heardMsAgo: Math.floor(nowMs - atMs) }))
+      .filter(({ heardMsAgo }) => heardMsAgo < FORGET_AFTER_MS);
+  }
+}
+
+/** A restarted gateway keeps its id. */
+export function gatewayIdOf({ name, host }: Pick<GatewayStatus, 'name' | 'host'>): string {
+  return `${name}@${host}`;
+}
+
+function checkStatus({ name, host, version, protocols, calls }: GatewayStatus): void {
+  parseName(name, 'the name of a gateway');
+  const text = [host, version, ...protocols].join(' ');
+  if (text.length > TEXT_MAX)
+    throw new SeqError('INVALID_ARGUMENT', `host, version and protocols take at most ${TEXT_MAX} characters, got ${show(text)}`);
+  for (const count of [calls?.servedCount ?? 0, calls?.refusedCount ?? 0])
+    if (!Number.isSafeInteger(count) || count < 0) throw new SeqError('INVALID_ARGUMENT', `a count of calls is a whole number from 0, got ${count}`);
+}

@@ -1,0 +1,45 @@
+import { expect } from 'chai';
+import { FORGET_AFTER_MS, GatewayList, GATEWAYS_MAX, SILENT_AFTER_MS } from '../../../src/console/gateways.js';
+import type { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { VirtualClock } from '../virtual-clock.js';
+
+const G1: GatewayStatus = { name: 'g1', host: 'h1', version: '0.3.0', protocols: ['http'], uptimeMs: 0n, heardMsAgo: 0 };
+
+describe("a store's list of gateways", () => {
+  it('keeps the last report of each name and host, with its age, until the gateway signs off or is long silent', () => {
+    const clock = new VirtualClock();
+    const gateways = new GatewayList(clock);
+    const listed = (): string[] => gateways.list().map(({ host, heardMsAgo }) => `${host} ${heardMsAgo}`);
+    for (const host of ['h1', 'h2', 'h3']) gateways.record({ ...G1, host });
+    clock.advance(700);
+    gateways.record(G1);
+    gateways.forget({ ...G1, host: 'h3' });
+    expect(listed()).to.deep.equal(['h2 700', 'h1 0']);
+    clock.advance(FORGET_AFTER_MS - 1);
+    expect(listed()).to.deep.equal([`h1 ${FORGET_AFTER_MS - 1}`]);
+  });
+
+  it('makes room at its limit only by dropping a silent gateway', () => {
+    const clock = new VirtualClock();
+    const gateways = new GatewayList(clock);
+    for (let index = 0; index < GATEWAYS_MAX; index += 1) gateways.record({ ...G1, name: `g${index}` });
+    gateways.record(G1);
+    expect(() => gateways.record({ ...G1, name: 'new' })).to.throw('at most 256 gateways');
+    clock.advance(SILENT_AFTER_MS);
+    gateways.record({ ...G1, name: 'new' });
+    expect(gateways.list()).to.have.length(GATEWAYS_MAX);
+  });
+
+  const malformed: readonly [Partial<GatewayStatus>, string][] = [
+    [{ name: '' }, 'the name of a gateway'],
+    [{ host: 'h'.repeat(401) }, 'at most 400 characters'],
+    [{ protocols: Array.from({ length: 401 }, () => '') }, 'at most 400 characters'],
+    [{ calls: { servedCount: Number.NaN, refusedCount: 0, waitingCount: 0 } }, 'got NaN'],
+    [{ calls: { servedCount: 0, refusedCount: -1, waitingCount: 0 } }, 'got -1'],
+  ];
+  for (const [fields, message] of malformed) {
+    it(`rejects a malformed ${Object.keys(fields).join()}: ${message}`, () => {
+      expect(() => new GatewayList(new VirtualClock()).record({ ...G1, ...fields })).to.throw(message);
+    });
+  }
+});
