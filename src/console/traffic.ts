@@ -52,16 +52,16 @@ export function intervalsOf(answers: readonly NodeAnswer[], before: readonly Nod
   const earlier = new Map(before.map(({ address, status }) => [address, status]));
   const intervals = new Map<string, Interval>();
   for (const { address, status: now } of answers) {
-    const then = earlier.get(address);
-    if (now?.role?.$case !== 'alloc' || then?.role?.$case !== 'alloc') continue;
-    const seconds = Number(now.uptimeMs - then.uptimeMs) / 1_000;
-    if (now.role.value.incarnation !== then.role.value.incarnation || seconds <= 0) continue;
-    const replyCounts = now.role.value.isServing && then.role.value.isServing ? (now.vitals?.replyCounts ?? []) : [];
+    const past = earlier.get(address);
+    if (now?.role?.$case !== 'alloc' || past?.role?.$case !== 'alloc') continue;
+    const seconds = Number(now.uptimeMs - past.uptimeMs) / 1_000;
+    if (now.role.value.incarnation !== past.role.value.incarnation || seconds <= 0) continue;
+    const replyCounts = now.role.value.isServing && past.role.value.isServing ? (now.vitals?.replyCounts ?? []) : [];
     intervals.set(address, {
-      ...ratesOf({ now: now.vitals?.calls, then: then.vitals?.calls, seconds }),
-      numbersPerSecond: Number(now.role.value.handedOutCount - then.role.value.handedOutCount) / seconds,
-      raisesPerSecond: now.vitals && then.vitals && Number(now.vitals.raiseCount - then.vitals.raiseCount) / seconds,
-      replyCounts: replyCounts.map((count, bucket) => count - (then.vitals?.replyCounts[bucket] ?? 0)),
+      ...ratesOf({ now: now.vitals?.calls, past: past.vitals?.calls, seconds }),
+      numbersPerSecond: Number(now.role.value.handedOutCount - past.role.value.handedOutCount) / seconds,
+      raisesPerSecond: now.vitals && past.vitals && Number(now.vitals.raiseCount - past.vitals.raiseCount) / seconds,
+      replyCounts: replyCounts.map((count, bucket) => count - (past.vitals?.replyCounts[bucket] ?? 0)),
     });
   }
   return intervals;
@@ -74,9 +74,9 @@ export function gatewayReportsOf(answers: readonly NodeAnswer[], before: Readonl
     for (const status of node?.vitals?.gateways ?? []) {
       const id = gatewayIdOf(status);
       if ((reports.get(id)?.status.heardMsAgo ?? Number.POSITIVE_INFINITY) <= status.heardMsAgo) continue;
-      const then = before.get(id);
-      const seconds = Number(status.uptimeMs - (then?.status.uptimeMs ?? 0n)) / 1_000;
-      const rates = then !== undefined && seconds === 0 ? then.rates : ratesOf({ now: status.calls, then: then?.status.calls, seconds });
+      const past = before.get(id);
+      const seconds = Number(status.uptimeMs - (past?.status.uptimeMs ?? 0n)) / 1_000;
+      const rates = past !== undefined && seconds === 0 ? past.rates : ratesOf({ now: status.calls, past: past?.status.calls, seconds });
       reports.set(id, { status, rates, role: node?.role?.$case === 'alloc' ? 'alloc' : 'gateway' });
     }
   }
@@ -123,12 +123,12 @@ export function trafficOf({ answers, allocs, gateways, isPartial }: TrafficSourc
 }
 
 /** There are no rates across a restart, which resets the counts. */
-function ratesOf({ now, then, seconds }: Readonly<Record<'now' | 'then', CallCounts | undefined>> & { readonly seconds: number }): CallRates {
-  if (now === undefined || then === undefined || seconds <= 0 || now.servedCount < then.servedCount || now.refusedCount < then.refusedCount)
+function ratesOf({ now, past, seconds }: Readonly<Record<'now' | 'past', CallCounts | undefined>> & { readonly seconds: number }): CallRates {
+  if (now === undefined || past === undefined || seconds <= 0 || now.servedCount < past.servedCount || now.refusedCount < past.refusedCount)
     return { waitingCount: now?.waitingCount };
   return {
-    servedPerSecond: (now.servedCount - then.servedCount) / seconds,
-    refusedPerSecond: (now.refusedCount - then.refusedCount) / seconds,
+    servedPerSecond: (now.servedCount - past.servedCount) / seconds,
+    refusedPerSecond: (now.refusedCount - past.refusedCount) / seconds,
     waitingCount: now.waitingCount,
   };
 }
