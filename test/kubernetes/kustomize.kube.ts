@@ -8,7 +8,8 @@ import { stepsOf } from './manual.js';
 import { type Caller, CASE_LIMIT_MS, deletedDuring, emptyCluster, rolesOf, undisturbed, untilReady } from './operator.js';
 import { PREVIOUS } from './settings.js';
 
-const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'] };
+/** AllocSvrs of 0.2.0 do not hand over their open writes, so readers wait for the write timeout after a move. */
+const CALLER: Caller = { pod: 'inside', endpoints: ['seqsvr.seqsvr:7091'], readerDelayMaxMs: 30_000 };
 const SEQCTL = 'kubectl exec deployment/seqctl -- seqctl';
 const STORES_FIRST = ['store', 'store', 'store', 'alloc', 'alloc', 'alloc'];
 

@@ -14,7 +14,7 @@ import { LOGS_VARIABLE, SHORT_VARIABLE } from './settings.js';
 export const WAIT_LIMIT_MS = 300_000;
 export const CASE_LIMIT_MS = 900_000;
 /** The gate may run on a busy machine, so it fails only if a reader waits out the write timeout. */
-const READER_LIMIT = process.env[SHORT_VARIABLE] === 'true' ? { readerDelayMaxMs: 10_000 } : {};
+const READER_DELAY_MAX_MS = process.env[SHORT_VARIABLE] === 'true' ? 10_000 : 1_000;
 
 /** The application's pods. Only `inside` has the label that the policies admit. */
 const CALLERS = { inside: { 'seqsvr/role': 'client' }, outside: {} };
@@ -23,6 +23,8 @@ export interface Caller {
   readonly pod: keyof typeof CALLERS;
   readonly endpoints: readonly string[];
   readonly tls?: ClientTls;
+  /** Replaces the limit of 1 s. */
+  readonly readerDelayMaxMs?: number;
 }
 
 let started: Promise<Cluster> | undefined;
@@ -40,7 +42,7 @@ export async function emptyCluster(): Promise<Cluster> {
 
 /** Runs a planned step under load, and throws if a call failed, a number jumped or a reader waited. */
 export async function undisturbed(context: Mocha.Context, cluster: Cluster, caller: Caller, step: () => Promise<unknown>): Promise<void> {
-  const { pod, ...options } = caller;
+  const { pod, readerDelayMaxMs = READER_DELAY_MAX_MS, ...options } = caller;
   await cluster.run(`kubectl --namespace apps wait pod/${pod} --for condition=Ready --timeout 5m`);
   const load = cluster.spawn(`kubectl --namespace apps exec -i ${pod} -- node /opt/seqsvr/dist/test/kubernetes/load-main.js`);
   const errors = text(load.stderr);
@@ -56,7 +58,7 @@ export async function undisturbed(context: Mocha.Context, cluster: Cluster, call
   await step().finally(() => load.stdin.end('stop\n'));
   const report: LoadReport = JSON.parse(await nextLine());
   figure(context, showReport(report));
-  assertUndisturbed(report, READER_LIMIT);
+  assertUndisturbed(report, { readerDelayMaxMs });
 }
 
 /** The certificate that "Connect an application" has issued. */
