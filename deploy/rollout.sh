@@ -35,12 +35,12 @@ main() {
   leader=$(seqctl leader show -o json | sed -n 's/.*"name": *"\([^"]*\)".*/\1/p')
   plan=$(for role in $roles; do plan "$role"; done)
 
-  # No other node may stop while one is down, so those go first.
-  for pod in $(planned down); do replace "$pod" down; done
+  # No other node may stop while one is down, so those go first. They may need each other to become ready.
+  for pod in $(planned down); do revive "$pod"; done
+  for pod in $(planned down) $(planned current-down); do await "$pod" or-joining; done
   for role in $roles; do
     for pod in $(planned "$role") $(planned "$role-leader"); do replace "$pod" "$role"; done
   done
-  for pod in $(planned current-down); do await "$pod"; done
   echo 'All stores and AllocSvrs are up to date.'
 }
 
@@ -80,7 +80,24 @@ plan() {
   done
 }
 
-# Arguments: POD GROUP.
+# Argument: POD. Deletes a pod that is not ready. Only a running member can be missed.
+revive() {
+  echo "Replacing $1"
+  running=$(kube get pod "$1" --ignore-not-found --output 'jsonpath={.status.containerStatuses[0].state.running}')
+  if [ -n "$running" ] && ! is_stranger "$1"; then
+    seqctl cluster can-stop "$1" --wait --timeout "${timeout}s" || fail "$1 may not stop now"
+  fi
+  kube delete pod "$1" --ignore-not-found --timeout "${timeout}s" || fail "$1 has not ended"
+}
+
+# Argument: POD. Succeeds if the cluster answers that it has no such node.
+is_stranger() {
+  code=0
+  seqctl cluster can-stop "$1" > /dev/null 2>&1 || code=$?
+  [ "$code" -eq 2 ]
+}
+
+# Arguments: POD ROLE.
 replace() {
   echo "Replacing $1"
   seqctl cluster can-stop "$1" --wait --timeout "${timeout}s" || fail "$1 may not stop now"
@@ -90,13 +107,15 @@ replace() {
   await "$1"
 }
 
-# Argument: POD. Waits until it is ready, and gives up early if it keeps crashing.
+# Arguments: POD [or-joining]. Waits until it is ready, or else is a store that waits for `member add`. Gives up early if it keeps crashing.
 await() {
   deadline=$(($(date +%s) + timeout))
-  fields='{.status.conditions[?(@.type=="Ready")].status}:{.status.containerStatuses[0].restartCount}:{.status.containerStatuses[0].state.running}'
+  container='.status.containerStatuses[0]'
+  fields="{.status.conditions[?(@.type==\"Ready\")].status}/{$container.started}:{$container.restartCount}:{$container.state.running}"
   while [ "$(date +%s)" -le "$deadline" ]; do
     case $(kube get pod "$1" --ignore-not-found --output "jsonpath=$fields") in
-      True:*) return ;;
+      True/*) return ;;
+      */true:*) case ${2:-}:${1%-*} in or-joining:*store) if is_stranger "$1"; then return; fi ;; esac ;;
       *:[1-9]*:)
         kube logs "$1" --tail 20 >&2 || true
         fail "$1 keeps crashing"

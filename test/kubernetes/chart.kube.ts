@@ -84,9 +84,11 @@ describe('chart:', function () {
         const change = procedureOf('Change the config', { SETTING: 'store.config.keepLogEntries=20000' });
         const first = await cluster.attempt(change.replace('rollout.sh', 'rollout.sh --timeout 5'));
         expect(first.text).to.include(`${down} is not ready`);
-        // That pod is up to date now, so only can-stop protects the others.
+        // That pod is up to date now, and a second run must still wait for it.
         const second = await cluster.attempt('deploy/rollout.sh --timeout 3 seqsvr');
-        expect(second.text).to.include('may not stop now').and.include(down);
+        expect(second.text).to.include(`${down} is not ready`);
+        const refusal = await cluster.attempt(`${SEQCTL_FUNCTION}\nseqctl cluster can-stop seqsvr-store-2`);
+        expect(refusal.code, refusal.text).to.equal(5);
         const eviction = await cluster.attempt(`kubectl drain ${nodeOf('seqsvr-store-1')} --delete-emptydir-data --dry-run=server --timeout 2s`);
         expect(eviction.text).to.include('disruption budget');
       });
@@ -120,6 +122,22 @@ describe('chart:', function () {
     expect(deleted).to.deep.equal([]);
     await untilReady(cluster, 6);
     await seqctl('cluster can-stop seqsvr-alloc-0 --wait');
+  });
+
+  it('takes no other pod while a new AllocSvr cannot start, and repairs it', async function () {
+    await cluster.run(
+      'RELEASE=seqsvr ALLOCS=4 deploy/k8s/overlays/tls/secrets.sh certificates | sh; helm get values seqsvr --output yaml > good.yaml',
+    );
+    const grow = 'helm upgrade seqsvr deploy/helm/seqsvr --values good.yaml --set alloc.replicas=4';
+    const rollout = 'kubectl wait pod/seqsvr-alloc-3 --for create --timeout 5m; deploy/rollout.sh seqsvr';
+    const deleted = await planned(this, async () => {
+      const { text } = await cluster.attempt(`${grow} --set alloc.config.misspelt=1; ${rollout}`);
+      expect(text).to.include('seqsvr-alloc-3 keeps crashing');
+      await cluster.run(`${grow}; ${rollout}`);
+      await untilReady(cluster, 7);
+      await cluster.run(procedureOf('Remove an AllocSvr'));
+    });
+    expect(deleted).to.deep.equal([]);
   });
 
   it('scales the stores up and down', async function () {
