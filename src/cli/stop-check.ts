@@ -133,13 +133,14 @@ function absence(node: string, what: string): Obstacle {
   return { kind: 'absent', node, message: `${node} ${what}` };
 }
 
-/** The name in a config file with `workers` stands for NAME-1, NAME-2 and so on. */
+/** The name in a config file with `workers` stands for NAME-1, NAME-2 and so on. An AllocSvr from before that setting may remain as NAME. */
 function resolveNames(asked: readonly string[], { stores, allocs }: Readonly<Record<'stores' | 'allocs', readonly Node[]>>): string[] {
   const known = [...stores, ...allocs].map(({ name }) => name);
   const names = asked.flatMap((name) => {
-    if (known.includes(name)) return [name];
-    const workers = allocs.filter((alloc) => alloc.name.replace(/-\d+$/, '') === name);
-    if (workers.length > 0) return workers.map((worker) => worker.name);
+    const named = [...stores, ...allocs].find((node) => node.name === name);
+    if (named !== undefined && (!named.isOut || stores.includes(named))) return [name];
+    const meant = allocs.filter((alloc) => alloc === named || alloc.name.replace(/-\d+$/, '') === name);
+    if (meant.length > 0) return meant.map((alloc) => alloc.name);
     throw new SeqError(
       'INVALID_ARGUMENT',
       `no store or AllocSvr is called ${show(name)}; there are ${known.join(', ')}. ` +

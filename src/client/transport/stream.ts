@@ -192,13 +192,18 @@ export class OperationStream {
 
   #flush(): void {
     while (this.#queue.opCount > 0 && this.#canSend() && !this.#isClosed && !this.#isHeld()) this.#sendFrame(OPS_PER_FRAME_MAX);
+    if (this.#isRetired && this.isIdle) this.#release();
     if (!this.isWaiting) return;
     this.#queue.advance(this.#options.clock.nowMs());
     this.#armTimer(Math.min(this.#queue.deadlineMs, this.#canSend() ? this.#holdUntilMs : Number.POSITIVE_INFINITY));
   }
 
   #isHeld(): boolean {
-    return this.#unansweredCount > 0 && this.#queue.opCount < SMALL_FRAME_OPS && this.#options.clock.nowMs() < this.#holdUntilMs;
+    if (this.#unansweredCount === 0 || this.#queue.opCount >= SMALL_FRAME_OPS) return false;
+    const nowMs = this.#options.clock.nowMs();
+    this.#queue.advance(nowMs);
+    // A call with a short timeout must not spend most of it here.
+    return nowMs < this.#holdUntilMs && this.#queue.deadlineMs > this.#holdUntilMs + HOLD_MAX_MS;
   }
 
   #countUnanswered(change: number): void {

@@ -139,6 +139,11 @@ const ROWS: readonly (readonly [string, Situation, Readonly<Record<string, strin
   ['the standby is down', { allocs: [UP, { ...STANDBY, error: REFUSED }] }, { a1: 'lastAlloc, absent a2' }],
   ['the arbiter is paused', { allocs: [UP, UP, STANDBY], arbiter: PAUSED }, { a1: 'paused', a3: 'yes', s2: 'yes' }],
   ['workers', { allocs: [{ view: { id: 'm-1' } }, { view: { id: 'm-2' } }] }, { m: 'lastAlloc', 'm-1': 'yes' }],
+  [
+    'workers have replaced an AllocSvr of their name',
+    { allocs: [GONE, { view: { id: 'a1-1' } }, { view: { id: 'a1-2' } }], removed: ['a1'] },
+    { a1: 'lastAlloc' },
+  ],
 ];
 
 describe('whether a node can stop', () => {

@@ -76,6 +76,12 @@ describe('OperationStream', () => {
       expect(fixture.sizes).to.deep.equal([1, 5]);
     });
 
+    it('sends them at once if one has a short timeout', async () => {
+      fixture.sender.send(new TestOps(1, 0, HOLD_MAX_MS));
+      await fixture.turn();
+      expect(fixture.sizes).to.deep.equal([1, 6]);
+    });
+
     it('sends them as soon as they are no small frame', async () => {
       fixture.send(SMALL_FRAME_OPS - 5);
       await fixture.turn();
@@ -407,6 +413,18 @@ describe('OperationStream', () => {
     expect(fixture.stream.isCancelled).to.equal(true);
     expect(fixture.clock.timerCount).to.equal(0);
     await expectIdle(fixture.sender, fixture.clock);
+  });
+
+  it('closes a retired stream whose last queued call was abandoned', async () => {
+    fixture.send(1);
+    await fixture.turn();
+    const [held] = fixture.send(1);
+    await fixture.turn();
+    fixture.sender.retire();
+    held!.isDone = true;
+    fixture.answer(0);
+    await fixture.turn();
+    expect([fixture.sizes, fixture.stream.isCancelled]).to.deep.equal([[1], true]);
   });
 });
 
