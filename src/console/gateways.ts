@@ -2,6 +2,8 @@ import type { Clock } from '../base/clock.js';
 import { SeqError, show } from '../base/errors.js';
 import { parseName } from '../model/ids.js';
 import type { GatewayStatus } from '../rpc/gen/seqsvr/v1/admin.js';
+import { type CheckInRequest, type CheckInResponse, ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
+import type { Handlers, Service } from '../rpc/server/service.js';
 
 /** How often a gateway reports to each store. */
 export const CHECK_IN_EVERY_MS = 2_000;
@@ -47,6 +49,20 @@ export class GatewayList {
       .map(({ atMs, status }) => ({ ...status, heardMsAgo: Math.floor(nowMs - atMs) }))
       .filter(({ heardMsAgo }) => heardMsAgo < FORGET_AFTER_MS);
   }
+}
+
+/** Records the reports of gateways, and tells every caller the store's admin address, if it has one. */
+export function consoleService(options: {
+  readonly handlers: Handlers;
+  readonly gateways: GatewayList;
+  readonly adminAddress: () => string | undefined;
+}): Service {
+  const { handlers, gateways, adminAddress } = options;
+  const checkIn = handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }) => {
+    if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](gateway);
+    return { adminAddress: adminAddress() ?? '' };
+  });
+  return { definition: ConsoleServiceService, implementation: { checkIn } };
 }
 
 /** A restarted gateway keeps its id. */

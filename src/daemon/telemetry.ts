@@ -5,10 +5,9 @@ import type { Takeover } from '../arbiter/port.js';
 import type { Clock } from '../base/clock.js';
 import { observeAll, type Observer, observeTypes } from '../base/observer.js';
 import type { SeqClient } from '../client/client.js';
-import { GatewayList } from '../console/gateways.js';
+import { consoleService, GatewayList } from '../console/gateways.js';
 import type { GatewayEvent, HttpGateway } from '../gateway/server.js';
 import type { CallCounts, GatewayStatus, NodeVitals } from '../rpc/gen/seqsvr/v1/admin.js';
-import { type CheckInRequest, type CheckInResponse, ConsoleServiceService } from '../rpc/gen/seqsvr/v1/console.js';
 import type { Handlers, Service } from '../rpc/server/service.js';
 import type { QuarantineServer } from '../store/api/quarantine-server.js';
 import type { StoreEvent } from '../store/events.js';
@@ -249,15 +248,7 @@ export function storeTelemetry(options: {
       adminAddress,
       vitals: { ...NO_VITALS, lastBackupUnixMs, certificateSecondsLeft: certificatesLeft(), gateways: gateways.list() },
     }),
-    consoleService: (handlers) => ({
-      definition: ConsoleServiceService,
-      implementation: {
-        checkIn: handlers.unary<CheckInRequest, CheckInResponse>(({ gateway, hasStopped }) => {
-          if (gateway !== undefined) gateways[hasStopped ? 'forget' : 'record'](gateway);
-          return { adminAddress: adminAddress ?? '' };
-        }),
-      },
-    }),
+    consoleService: (handlers) => consoleService({ handlers, gateways, adminAddress: () => adminAddress }),
     listening: (address) => {
       adminAddress = address;
     },

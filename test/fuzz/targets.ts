@@ -5,6 +5,7 @@ import { assignments } from './targets/assignments.js';
 import { clientReplies } from './targets/client-replies.js';
 import { commands } from './targets/commands.js';
 import { config } from './targets/config.js';
+import { consoleServiceTarget } from './targets/console-service.js';
 import { counterRequests } from './targets/counter-requests.js';
 import { countersFile } from './targets/counters-file.js';
 import { dataDir } from './targets/data-dir.js';
@@ -36,6 +37,7 @@ export const targets: readonly Target[] = [
   storeServiceTarget,
   placementServiceTarget,
   adminServiceTarget,
+  consoleServiceTarget,
   peerFrames,
   clientReplies,
   assignments,

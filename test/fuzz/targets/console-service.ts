@@ -1,0 +1,29 @@
+import { consoleService, GatewayList } from '../../../src/console/gateways.js';
+import { GatewayStatus } from '../../../src/rpc/gen/seqsvr/v1/admin.js';
+import { type Method, randomCall } from '../calls.js';
+import { packFrames } from '../frames.js';
+import { mustHold, type Target } from '../target.js';
+import { STORE_WORDS } from '../words.js';
+import { feedCalls } from './service-calls.js';
+
+const METHODS: readonly Method[] = [{ service: 'ConsoleService', method: 'checkIn' }];
+const WORDS = { ...STORE_WORDS, name: ['gateway-1', 'gateway-2'], servedCount: [0, 1_000], refusedCount: [0, 7] };
+const STATUS_BYTES_MAX = 4_096;
+
+export const consoleServiceTarget: Target = {
+  name: 'console-service',
+  about: 'reports of gateways (console/gateways.ts)',
+  shape: { parts: 'frames', payload: 'proto' },
+  generate: (random) => packFrames(Array.from({ length: 1 + random.below(8) }, () => randomCall(METHODS, random, WORDS))),
+  async feed(input) {
+    let gateways: GatewayList | undefined;
+    const outcomes = await feedCalls(input, METHODS, ({ clock, handlers }) => {
+      gateways = new GatewayList(clock);
+      return [consoleService({ handlers, gateways, adminAddress: () => '10.0.0.1:7072' })];
+    });
+    // A store's status includes the list, so no report may break or inflate it.
+    for (const status of gateways?.list() ?? [])
+      mustHold(GatewayStatus.encode(status).finish().length <= STATUS_BYTES_MAX, 'a recorded report stays small');
+    return outcomes;
+  },
+};
