@@ -5,6 +5,7 @@ import protobuf from 'protobufjs';
 import * as health from '../../../src/rpc/gen/grpc/health/v1/health.js';
 import * as admin from '../../../src/rpc/gen/seqsvr/v1/admin.js';
 import * as common from '../../../src/rpc/gen/seqsvr/v1/common.js';
+import * as consoleService from '../../../src/rpc/gen/seqsvr/v1/console.js';
 import * as handoff from '../../../src/rpc/gen/seqsvr/v1/handoff.js';
 import * as log from '../../../src/rpc/gen/seqsvr/v1/log.js';
 import * as placement from '../../../src/rpc/gen/seqsvr/v1/placement.js';
@@ -20,6 +21,7 @@ const GENERATED: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   'grpc/health/v1/health.proto': health,
   'seqsvr/v1/admin.proto': admin,
   'seqsvr/v1/common.proto': common,
+  'seqsvr/v1/console.proto': consoleService,
   'seqsvr/v1/handoff.proto': handoff,
   'seqsvr/v1/log.proto': log,
   'seqsvr/v1/placement.proto': placement,
