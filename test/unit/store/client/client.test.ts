@@ -150,8 +150,10 @@ describe('StoreClient', () => {
 
   it('says "certainly not" when every node refused, and never shows NOT_LEADER', async () => {
     const { address } = await node(noLeader);
-    connectTo([address]);
-    const error = await errorOf(client.raise(RAISE, { timeoutMs: 400 }));
+    // The time runs out during the third attempt. By a real clock, a slow last attempt could end without its refusal.
+    const timeoutMs = 60_000;
+    connectTo([address], { clock: { ...clock, nowMs: () => clock.nowMs() + (askedCounts[0]! >= 3 ? timeoutMs : 0) } });
+    const error = await errorOf(client.raise(RAISE, { timeoutMs }));
     expect(error).to.include({ code: 'UNAVAILABLE', definite: true });
     expect(error.message).to.include('raise').and.to.include('nobody leads');
     await expectRecovery();
