@@ -43,7 +43,7 @@ export const ALLOC_MUTANTS: readonly Mutant[] = [
     file: 'alloc/api/exchange-stream.ts',
     from: 'if (!this.#isFull && !this.#isYielding',
     to: 'if (!this.#isYielding',
-    test: ['alloc/api/exchange-stream.test.ts', 'whose caller does not read is not read on because a frame is over'],
+    test: ['alloc/api/exchange-stream.test.ts', 'stays paused after a STRICT frame whose reply has filled it'],
   }),
   mutant('frame-served-on-by-an-old-lease', {
     rule: 'rule 19: a frame that goes on in a later turn asks for the lease again',

@@ -529,6 +529,13 @@ describe('ExchangeStream', () => {
       expect([stream.isPaused, stream.replies.length, stream.heldCount]).to.deep.equal([true, 2, 1]);
     });
 
+    it('stays paused after a STRICT frame whose reply has filled it', async () => {
+      stream.isTaking = false;
+      send([{ uid: 6n }], { id: 1, strict: true });
+      await fixture.clock.settle();
+      expect([stream.isPaused, stream.replies.length]).to.deep.equal([true, 1]);
+    });
+
     it('that its caller has ended ends once all is answered', async () => {
       fixture.store.held.add('raise');
       send([late]);
