@@ -27,7 +27,7 @@ export const SECOND_FAULT_MUTANTS: readonly Mutant[] = [
     rule: 'a failed proposal to shorten the wait is repeated',
     file: 'arbiter/leader-term.ts',
     from: 'settled(messageOf(error));',
-    to: 'this.#waitReducer = new LeaseWaitReducer();',
+    to: 'this.#waitReducers[type] = new LeaseWaitReducer();',
     test: ['arbiter/arbiter.test.ts', 'proposes the shorter wait again'],
   }),
   mutant('schedule-forgets-first-good-backup', {
