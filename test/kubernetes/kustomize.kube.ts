@@ -1,4 +1,4 @@
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'chai';
 import { releasedOrSkip } from '../compat/released.js';
@@ -25,6 +25,8 @@ describe('kustomize:', function () {
   it(`upgrades the manifests and program of ${PREVIOUS.version}, and rolls back`, async function () {
     const { root } = await releasedOrSkip(this, PREVIOUS);
     this.timeout(CASE_LIMIT_MS);
+    // The release is built in a private folder, but the pods run as another user.
+    chmodSync(root, 0o755);
     cluster.images.set(PREVIOUS.version, root);
     await cluster.run(`cp -r '${root}/deploy/k8s' released`);
     await cluster.run(
