@@ -444,7 +444,7 @@ describe('the transcript of the whole command tree', function () {
 
     it('is healthy, exit code 0, when all live', () => until('healthy', 0));
 
-    it('is degraded, exit code 4, without one of three stores, and its endpoint is unavailable, exit code 3', async () => {
+    it('is degraded (exit 4) without one of three stores, whose endpoint is unavailable (exit 3)', async () => {
       const dead = (await status()).view.nodes.find(({ name }) => name === 'store-3') as unknown as { readonly address: string };
       await kill(({ name }) => name === 'store-3');
       await until('degraded', 4);

@@ -160,7 +160,7 @@ describe('real clients', function () {
     });
   }
 
-  it("a stub from Debian's python3-grpc-tools, made as docs/grpc.md says, needs no routing at a gateway", async function () {
+  it("a stub made with Debian's python3-grpc-tools needs no routing at a gateway", async function () {
     const why = await whyNoGrpcTools();
     if (why !== undefined) {
       console.log(`    skipped: ${why}`);

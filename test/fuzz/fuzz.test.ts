@@ -49,7 +49,7 @@ describe('fuzzing', function () {
 
   describe('a generator', () => {
     for (const target of targets) {
-      it(`of ${target.name} makes inputs that are taken, or nothing behind the first check would ever be reached`, async () => {
+      it(`of ${target.name} makes inputs that pass the first check`, async () => {
         expect(await takenOf(target, 8)).to.be.at.least(1);
       });
     }

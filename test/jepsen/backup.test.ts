@@ -99,7 +99,7 @@ describe('seqctl snapshot against a real cluster under load', function () {
     expect([once.code, once.stderr.includes('has older ones')], once.stderr).to.deep.equal([3, true]);
   });
 
-  it('ends its schedule when the very first one fails, or its figures have no place: nobody looks at what runs', async () => {
+  it('ends its schedule if the first backup fails or its metrics cannot be written', async () => {
     const folder = cluster.path('never');
     mkdirSync(folder);
     const schedule = ['snapshot', 'schedule', '--dir', folder, '--endpoints', '127.0.0.1:1', '--timeout', '1s'];

@@ -145,7 +145,7 @@ for (const database of DATABASES) {
           expect(await readerFirst(form)).to.equal('refused');
         });
 
-        it(`rejects a writer that locks while the raise is not committed yet, with ${name} under ${isolation}`, async () => {
+        it(`rejects a writer that locks during an uncommitted raise, with ${name} under ${isolation}`, async () => {
           const late = open();
           await late.run(`${database.setIsolation} ${isolation}; ${bind(form['create-mark'])}`);
           await reader.run(bind(`BEGIN; ${form.raise}`));
@@ -183,7 +183,7 @@ for (const database of DATABASES) {
     }
 
     for (const [name, form] of Object.entries({ "today's reader": right, 'a reader of 0.2.0': released })) {
-      it(`makes ${name} wait for a transaction over many counters, and refuses only a counter that was passed`, async () => {
+      it(`makes ${name} wait for a multi-counter transaction, and refuses only a passed counter`, async () => {
         const counters = await createMarks(3);
         const { lock, insert } = database.many(right, counters);
         const lockedCount = countRows(await writer.run(lock));

@@ -67,7 +67,7 @@ describe('a real cluster behind firewalls that forget connections', function () 
     await expectNumberInTime();
   });
 
-  it("gives a client a number within 1.5 s when the AllocSvr's name gets another address and the old one falls silent", async function () {
+  it('serves a client within 1.5 s when a name gets a new address and the old one is silent', async function () {
     // Other systems have only one loopback address by default.
     if (process.platform !== 'linux') this.skip();
     const moved = firewall();

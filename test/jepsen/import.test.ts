@@ -113,7 +113,7 @@ describe('seqctl import into a real cluster', function () {
     }
   });
 
-  it('from all masters of a Redis Cluster, with TLS and a user who may only read, and not while one of them is away', async function () {
+  it('from all masters of a Redis Cluster, with TLS and a read-only user, unless one is down', async function () {
     const [program] = programs(this, 'redis-server', 'redis-server');
     const tls = await certificates();
     // As few rights as the import needs: docs/migration.md names them.

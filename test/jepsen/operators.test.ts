@@ -65,7 +65,7 @@ describe('seqctl against real clusters under load', function () {
     expect((await ok('section', 'show', '1'))['section']).to.deep.include({ alloc: target, firstUid: '100', lastUid: '199', next: '' });
   });
 
-  it('gives nothing away while it is paused, not even what a dead AllocSvr had, and all of it once it is resumed', async () => {
+  it('reassigns nothing while it is paused, not even from a dead AllocSvr, until it is resumed', async () => {
     workload.expectFaults();
     const victim = (await ownersOf())[SECTIONS - 1]!;
     const fromNs = history.nowNs();

@@ -118,7 +118,7 @@ describe('the package, as npm pack makes it', function () {
     expect(JSON.parse(out).uid).to.equal('42');
   });
 
-  it('gives a program its client, the server for tests and the .proto files, and keeps the rest to itself', async () => {
+  it('exports the client, the test server and the .proto files, and nothing else', async () => {
     writeFileSync(join(stranger.folder, 'script.mjs'), SCRIPT);
     const { code, out, talk } = await stranger.run(process.execPath, ['script.mjs', stranger.address]);
     expect(code, talk).to.equal(0);

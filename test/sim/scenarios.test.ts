@@ -44,7 +44,7 @@ const SHOWN_WITHIN_MS = 500;
 describe('fixed scenarios of a simulated cluster', function () {
   this.timeout(120_000);
 
-  it(`starved CPU, leader killed: every AllocSvr renews within ${FIRST_RENEWAL_MAX_MS} ms of the new leader`, async () => {
+  it(`starved CPU, leader killed: all renew within ${FIRST_RENEWAL_MAX_MS} ms of the new leader`, async () => {
     for (const isSilent of [false, true]) {
       for (let seed = 1; seed <= 4; seed++) {
         const tookMs = await firstRenewalsAfterMs(seed, { isSilent });
@@ -75,7 +75,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     expect(cluster.leader).to.equal(added.node);
   });
 
-  it('a store missed an addition and has no known peer left: it waits until its config lists the new store', async () => {
+  it('a store missed an addition and knows no live peer: it waits until its config lists one', async () => {
     const { cluster, away, others, added, reach, stop, hasCaughtUp } = await missAddition();
     await cluster.world.run(1_000, () => false);
     cluster.ask('remove', (leader) => leader.members.remove(others[0].name));
@@ -143,7 +143,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     ]);
   });
 
-  it('owners that change faster than the write timeout: plain numbers trail by little more than one write timeout', async () => {
+  it('owners change faster than the write timeout: plain numbers trail by about one timeout', async () => {
     const { readerLagMs, situations } = await play('rebalance', 300, { sync: { ...SYNC, plainShare: 1 }, sectionCount: 1 });
     expect(situations.get('move.withPlainNumbers')).to.be.at.least(10);
     expect(readerLagMs).to.be.within(SYNC.writeTimeoutMs, stableAfterMsOf({ ...ORDINARY, ...SYNC }) + 500);
@@ -157,7 +157,7 @@ describe('fixed scenarios of a simulated cluster', function () {
     });
   }
 
-  it('the write timeout is raised and lowered while owners are cut off: no record is missed, and lowerings end', async () => {
+  it('the write timeout rises and falls while owners are cut off: none is missed, and lowerings end', async () => {
     const sync: SyncOptions = { ...SYNC, writeTimeoutMs: 200, writesPerSecond: 6, troubleShare: 0.5, faults: ['writeTimeoutLower'] };
     // Small raises come early and late in a lowering. The last dice cut the owner off.
     const dice = [4, 8, 9, 3];

@@ -63,7 +63,7 @@ describe('a simulated cluster under faults', function () {
     expect((await simulate(drawOptions(1))).hash).not.to.equal((await simulate(drawOptions(2))).hash);
   });
 
-  it('finds two owners when clocks leave the bound that a run says they keep, and the faults that it takes', async () => {
+  it('finds two owners when clocks exceed the stated bound, and the faults that cause it', async () => {
     const options = drawOptions(8, BROKEN_CLOCKS);
     const { violations, schedule } = await simulate(options);
     expect(violations.map(({ kind }) => kind)).to.deep.equal(['twoOwners']);

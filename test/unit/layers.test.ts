@@ -93,7 +93,7 @@ describe('the layers', () => {
     expect(offences(handMade, (path) => !path.startsWith('base/'), CLOCK_OR_DICE)).to.deep.equal([]);
   });
 
-  it('makes every timer in base/clock.ts, where a wait may be as long as it wants: one of Node is over at once past 24.8 days', () => {
+  it('makes every timer in base/clock.ts, because a timer of Node fires at once beyond 24.8 days', () => {
     const timers = /\bset(Timeout|Interval)\b|\bAbortSignal\.timeout|node:timers/;
     expect(offences(handMade, (path) => path !== 'base/clock.ts', timers)).to.deep.equal([]);
   });

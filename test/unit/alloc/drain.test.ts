@@ -38,7 +38,7 @@ describe('a clean stop', () => {
   afterEach(() => fixture.expectRecoveryAndStop());
 
   describe('while others can take over', () => {
-    it('hands everything over in the batches that are planned, serving the rest, and is done when nothing is left', async () => {
+    it('hands over in the planned batches, serves the rest meanwhile, and ends when none is left', async () => {
       const stop = drain(a);
       await fixture.clock.elapse(1000);
       expect([fixture.next(a, 0, { slot: 5 }), fixture.next(a, 1, { slot: 5 })]).to.deep.equal([8n, 10n]);
@@ -219,7 +219,7 @@ describe('a clean stop', () => {
       expect(fixture.current(a, 0, 5)).to.deep.equal({ seq: 7n, exact: false, epoch: 2 });
     });
 
-    it('without a place for the counters releases without a digest, says so once, and starts without waiting', async () => {
+    it('without a data directory releases without a digest, warns once, and starts without waiting', async () => {
       fixture.crash(a);
       a = await fixture.start('a');
       give(a, 0, 1, 2);

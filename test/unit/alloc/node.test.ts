@@ -261,7 +261,7 @@ describe('AllocNode', () => {
       }
     });
 
-    it('costs one renewal, and no wait for the next one in turn, when the date was set forward by an hour', async () => {
+    it('costs one immediate renewal when the date was set forward by an hour', async () => {
       await started(0);
       await clock.elapse(10);
       clock.jumpWall(3_600_000);
@@ -585,7 +585,7 @@ describe('AllocNode', () => {
       return answer;
     };
 
-    it('answers once the store has confirmed that the section is ours, from the same counters as other calls', async () => {
+    it('answers from the usual counters once the store has confirmed the ownership', async () => {
       await started(0);
       expect(next(0)).to.equal(1n);
       expect(await settled(strictly(0))).to.equal(2n);
@@ -755,7 +755,7 @@ describe('AllocNode', () => {
       expect(next(0)).to.equal(2n ** 40n + 1n);
     });
 
-    it('ends the wait at the deadline of the call, definitely, and lifts nothing for a caller who went away', async () => {
+    it('fails definitely at the deadline of the call, and advances nothing for a caller that left', async () => {
       await started(0);
       store.held.add('raise');
       const late = advance(5_000n, 200);
@@ -794,7 +794,7 @@ describe('AllocNode', () => {
     }
 
     for (const kind of ['renew', 'raise', 'release'] as const) {
-      it(`is not what a refusal of ${kind} means whose text merely has the word, as the name of an AllocSvr may`, async () => {
+      it(`is not inferred from a refusal of ${kind} whose text merely contains the word`, async () => {
         await started(0);
         store.failures.set(kind, new SeqError('NOT_OWNER', "section 0 does not belong to 'superseded-1' at epoch 1, nor to 'superseded: x'"));
         if (kind === 'raise') next(0, { count: 90 });
@@ -810,7 +810,7 @@ describe('AllocNode', () => {
   });
 
   describe('a planned move', () => {
-    it('serves until its successor has a copy, then seals in one tick and releases the true maximum with the digest', async () => {
+    it('serves until its successor has a copy, then seals in one tick and releases with the digest', async () => {
       await started(0, 1);
       next(0, { count: 42 });
       store.planMove(0);

@@ -38,7 +38,7 @@ describe('stats of all sections', () => {
     expect(turnCount).to.be.at.least(4);
   });
 
-  it('say of a section that is sealed only what memory it has, and of none that nothing is close to its end', async () => {
+  it('report only the memory of a sealed section, and no counter near its end without sections', async () => {
     const sealed = open(0);
     sealed.take(0 as Slot, 99);
     sealed.seal();

@@ -283,7 +283,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+3 a1 3+3 a2']);
   });
 
-  it('deals a fresh set out at once when as many are there as it was told to await, however slowly they came', async () => {
+  it('assigns a fresh set as soon as the expected number of AllocSvrs has come, however slowly', async () => {
     begin(viewOf([A], ownedRanges([6, undefined])), undefined, 2);
     await pass(2_900, a);
     expect(port.told).to.deep.equal([]);
@@ -385,7 +385,7 @@ describe('arbiter', () => {
     expect(port.told).to.deep.equal(['assign 0+2 a2']);
   });
 
-  it('lets the wait follow a lowered lease after one whole former wait under this leader, and begins anew with another lease', async () => {
+  it('lets the wait follow a lowered lease after one whole former wait under this leader, per lease', async () => {
     begin(viewOf([A, B], ownedRanges([2, a], [2, b]), { waitMs: WAIT_MS * 2, leaseNumber: 1 }));
     await pass(WAIT_MS * 2 - LOOK_MS, a, b);
     expect(port.settled).to.deep.equal([]);
@@ -457,7 +457,7 @@ describe('arbiter', () => {
     expect(arbiter.status()!.decisionCount).to.equal(0);
   });
 
-  it('forgets former refusals with a decision that got through: the next refusal is followed by a short pause again', async () => {
+  it('forgets former refusals with a decision that got through, so the next pause is short again', async () => {
     const orphaned = ownedRanges([2, a], [2, undefined]);
     begin(viewOf([A, B], orphaned));
     const carryOut = port.assign.bind(port);
@@ -501,7 +501,7 @@ describe('arbiter', () => {
     expect(arbiter.mayRenew(a)).to.equal(true);
   });
 
-  it('puts the brake on with the first lease that is over, though renewals were spread over time, and off when enough came back', async () => {
+  it('brakes at the first expired lease although renewals were spread, until enough are back', async () => {
     const [C, D] = [candidate('a3'), candidate('a4')];
     const showMoves: (string | undefined)[] = [];
     const policy = DEFAULT_POLICY;
@@ -521,7 +521,7 @@ describe('arbiter', () => {
     expect([showMoves.at(-1), arbiter.blockedBy]).to.deep.equal([undefined, undefined]);
   });
 
-  it('waits ten seconds for those that gave their counters back in a clean stop, and gives each its own again', async () => {
+  it('waits ten seconds for AllocSvrs that stopped cleanly, and gives each its own sections again', async () => {
     const left = ownedRanges([2, undefined], [2, undefined]).map((run, at) => ({ ...run, counterHolder: [A.id, B.id][at] }));
     begin(viewOf([B], left));
     await pass(100_000);
@@ -589,7 +589,7 @@ describe('arbiter', () => {
     expect(port.decisions[2]!.reason).to.equal('operator: spread evenly');
   });
 
-  it('levels again when one that went comes back, though those who are there are the ones for whom an operator placed them', async () => {
+  it('levels again when an AllocSvr returns, although an operator placed sections on the others', async () => {
     begin(viewOf([A, B], ownedRanges([8, a])));
     port.movesAreQuick = true;
     await pass(500, a, b);
@@ -652,7 +652,7 @@ describe('arbiter', () => {
     expect(port.decisions.at(-1)!.reason).to.match(/^called off: planned moves do not get on/);
   });
 
-  it('cancels a move to an AllocSvr whose lease has expired, also after that AllocSvr has lost its sections', async () => {
+  it('cancels a move to an expired AllocSvr, also after that AllocSvr has lost its sections', async () => {
     begin(viewOf([A, B], ownedRanges([4, a, b], [4, b])));
     await pass(WAIT_MS + LOOK_MS, a);
     expect(port.told.slice(0, 2)).to.deep.equal(['assign 4+4 a1', 'planMove 0+4 a1']);

@@ -38,7 +38,7 @@ describe('arbiter: the next step', () => {
     expect(sayStep({ ...given, held: ownedRanges([1, a, c], [20, b]) })).to.equal('planMove 12+9 a3: spread evenly');
   });
 
-  it('leaves a draining one what it has while nobody can take it, and gives up on one that is silent only by its lease', () => {
+  it('leaves a draining AllocSvr its sections while none can take them, and a silent one its lease', () => {
     expect(sayStep({ held: ownedRanges([10, a]), allocs: [], draining: [A] })).to.equal('none');
     expect(sayStep({ held: ownedRanges([10, a]), allocs: [B], draining: [A], live: [b] })).to.equal('none');
   });
@@ -82,7 +82,7 @@ describe('arbiter: the next step', () => {
     expect([step.kind, blockedBy]).to.deep.equal(['assign', 'paused by an operator']);
   });
 
-  it('covers each section at most once and gives nothing to the dead, the draining or the silent, whatever is on its way', () => {
+  it('covers each section at most once, and gives none to a dead, draining or silent AllocSvr', () => {
     for (let seed = 0; seed < 500; seed += 1) {
       const random = new SeededRandom(seed);
       const all = [A, B, C, D];

@@ -29,7 +29,7 @@ describe('arbiter: mass failure', () => {
     expect(silentIn({ held: ownedRanges([4, a]), allocs: [A], expired: [a] })).to.deep.equal([]);
   });
 
-  it('counts with the first lease that is over everybody who missed renewals: leases do not end in one millisecond', () => {
+  it('counts every AllocSvr that missed renewals as soon as the first lease expires', () => {
     expect(silentIn({ held, allocs: all, live: all.map(({ incarnation: run }) => run), silent: [a, b, c], expired: [a] })).to.deep.equal([
       'a1',
       'a2',
@@ -44,7 +44,7 @@ describe('arbiter: mass failure', () => {
     expect(silentIn({ held: moved, allocs: all, expired: [c], silent: [a, b, c], recentlyLive: [c, d] })).to.deep.equal([]);
   });
 
-  it('does not count those that were seen to end, those that run anew, those that have drained, nor those that were taken out', () => {
+  it('does not count AllocSvrs that exited, restarted, drained or were removed', () => {
     expect(silentIn({ held, allocs: all, expired: [a, b, c], dead: new Set([a, b]) })).to.deep.equal([]);
     const newer = [candidate('a1', 2), candidate('a2', 2), candidate('a3', 2), D];
     expect(silentIn({ held, allocs: newer, expired: [a, b, c] })).to.deep.equal([]);

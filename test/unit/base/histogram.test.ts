@@ -39,7 +39,7 @@ describe('histogram', () => {
     expect([one.count, one.maxMs]).to.deep.equal([all.count, all.maxMs]);
   });
 
-  it('says 0 of nothing, takes what is shorter than 1 us for that, and what is longer than a minute at its length', () => {
+  it('reports 0 when empty, rounds up to 1 us, and keeps the length of values above a minute', () => {
     const histogram = new Histogram();
     expect([histogram.percentileMs(0.5), histogram.maxMs]).to.deep.equal([0, 0]);
     histogram.record(-1);

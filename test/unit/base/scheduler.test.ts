@@ -85,7 +85,7 @@ describe('FairQueue, with flows and a time budget', () => {
 });
 
 describe('FairQueue, with one task a turn', () => {
-  it('gives each piece a turn of its own, in the order in which they came, and what a piece leaves goes to the end', async () => {
+  it('gives each piece a turn, in the order in which they came, and queues what a piece leaves last', async () => {
     const clock = new VirtualClock();
     const turns = new FairQueue(clock, { tasksPerTurn: 1 });
     const done: string[] = [];
@@ -167,7 +167,7 @@ describe('FairQueue, admitting callers', () => {
 describe('FairQueue, pacing results', () => {
   const PER_TURN = 32;
 
-  it('answers a few in a turn when what thousands waited for has come, in order, whether they got it or not', async () => {
+  it('resumes thousands of waiters a few per turn, in order, whether they succeeded or not', async () => {
     const deferred: (() => void)[] = [];
     const calls = new FairQueue({ nowMs: () => 0, defer: (fire) => deferred.push(fire) }, { tasksPerTurn: PER_TURN });
     const count = 2 * PER_TURN + 5;

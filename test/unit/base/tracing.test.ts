@@ -49,7 +49,7 @@ describe('base/tracing', () => {
       });
     }
 
-    it('does later turns in the name of nobody, whoever set the timer, and what is waited for in that of the span', async () => {
+    it('does later turns in the name of nobody, and awaited work in the name of the span', async () => {
       const span = tracing.start('call', undefined);
       const seen: unknown[] = [];
       await tracing.during(span, async () => {

@@ -18,7 +18,7 @@ describe('modules that a command line loads', function () {
     { line: '--context dev route show --help', code: 0, nouns: ['route'], packages: ['@grpc/grpc-js'] },
   ];
   for (const { line, ...expected } of rows) {
-    it(`'${line}' loads ${[...expected.nouns, ...expected.packages].join(' and ') || 'no command and no heavy package'}`, async () => {
+    it(`'${line}' loads ${[...expected.nouns, ...expected.packages].join(' and ') || 'nothing'}`, async () => {
       expect(await loadedBy(line)).to.deep.equal(expected);
     });
   }

@@ -150,7 +150,7 @@ for (const [serverName, start] of Object.entries(SERVERS)) {
           expect(String(answer['token'])).not.to.equal(String(token));
         });
 
-        it('reserves, settles, cancels and polls 600 counters in one request each, if it has such requests', async () => {
+        it('reserves, settles, cancels and polls 600 counters in one request each, where it can', async () => {
           const many = protocol.performMany?.bind(protocol);
           if (many === undefined) return;
           const counters = Array.from({ length: 600 }, (_, at) => newName(at % 10 === 0 ? 'uid' : 'key'));

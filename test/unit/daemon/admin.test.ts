@@ -279,7 +279,7 @@ describe('a node with an admin port', function () {
       expect(String(error)).to.include("level must be one of debug, info, warn, error, got 'loud'");
     });
 
-    it('names what it counts by the rules: `_total` on counters only, no label for a uid, a section or an address', async () => {
+    it('names metrics by the rules: `_total` on counters only, and no uid, section or address label', async () => {
       for (const context of [storeContext, allocContext]) {
         for (const [name, { type, samples }] of await context.metrics()) {
           expect(name.endsWith('_total'), name).to.equal(type === 'counter');

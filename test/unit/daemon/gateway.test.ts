@@ -8,7 +8,7 @@ import { grpcTransport } from '../../../src/rpc/transport.js';
 import { ask } from '../gateway/http.js';
 
 describe('an AllocSvr with an HTTP gateway', () => {
-  it('is not ready from the first moment of its stop, and serves over HTTP until the AllocSvr has handed everything over', async () => {
+  it('is not ready from the first moment of its stop, and serves over HTTP until the handoff ends', async () => {
     const memory = await MemorySeqServer.start();
     let address = '';
     let handOver = (): void => undefined;

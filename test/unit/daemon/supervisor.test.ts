@@ -147,7 +147,7 @@ describe('supervisor', function () {
       expect(gone().map(({ child }) => child.incarnation)).to.deep.equal(runs.slice(0, 2));
     });
 
-    it('comes from the wait for the child alone: neither a lost channel nor a signal that failed is its end', async () => {
+    it('comes only from the wait for the child, not from a lost channel or a failed signal', async () => {
       const nodes = make({ restart: true });
       await nodes.start('alloc');
       const [victim] = processes;

@@ -173,14 +173,14 @@ describe('a cluster with TLS', function () {
     expect(await refusal(undefined, stores[0] ?? 0)).to.equal('UNAVAILABLE');
   });
 
-  it('lets nobody at a peer port but a store of the peers’ own root, an admin of the callers’ root included', async () => {
+  it('admits only stores of the peers’ root at a peer port, not even an admin of the callers’ root', async () => {
     const port = peers[0] ?? 0;
     expect(await refusal(await leaf('admin', 'carol'), port, true)).to.equal('UNAVAILABLE');
     expect(await refusal(await leaf('store', 's2'), port, true)).to.equal('UNAVAILABLE');
     expect(await refusal(await leaf('alloc', 'a1', roots.peers), port, true)).to.equal('PERMISSION_DENIED');
   });
 
-  it('hands out numbers over HTTP, and counts each caller by their name, there and on the gRPC port alike', async () => {
+  it('hands out numbers over HTTP, and counts each caller by name across HTTP and gRPC', async () => {
     const post = (own: KeyedCertificate, path: string, body = ''): Promise<string> =>
       new Promise((resolve, reject) => {
         const headers = body === '' ? {} : { 'content-type': 'application/json' };
@@ -224,7 +224,7 @@ describe('a cluster with TLS', function () {
     pool.close();
   });
 
-  it('lets an AllocSvr register under the name of its certificate alone, and tells the audit trail who tried another', async () => {
+  it('lets an AllocSvr register only under the name of its certificate, and audits other attempts', async () => {
     const ask = { incarnation: random.id128(), address: '127.0.0.1:1', zone: '', clusterId: 'f'.repeat(32) };
     const pool = await poolOf(await leaf('alloc', 'stolen'));
     try {

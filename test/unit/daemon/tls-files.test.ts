@@ -56,7 +56,7 @@ describe('the certificate files of a node', () => {
     close();
   });
 
-  it('change nothing while they are no good, which is said once, and are taken over when they are good again', async () => {
+  it('change nothing and warn once while they are invalid, and are loaded when they are valid again', async () => {
     const { identity, close } = watchTlsFiles(files, { clock, log });
     const first = identity.context;
     const next = await made(100);

@@ -121,7 +121,7 @@ describe('spans', function () {
     expect(JSON.stringify(told)).to.not.include(String(UID));
   });
 
-  it('share the server span of their frame: the first attempt is its parent, the others have a link to that', async () => {
+  it('share the server span of their frame, whose parent is the first attempt; the others link to it', async () => {
     const spans = await traced(
       () => Promise.all([client.next(UID + 1n), client.next(UID + 2n), client.next(UID + 3n)]),
       (all) => all.some(({ name }) => name.endsWith('Exchange')),
@@ -172,7 +172,7 @@ describe('spans', function () {
     expect([server?.name, server?.attributes['error.type']]).to.deep.equal(['seqsvr.v1.SeqService/Next', 'INVALID_ARGUMENT']);
   });
 
-  it('cost the service nothing when a processor of the SDK throws: every call is answered, no store takes it for its disk, and it is told once', async () => {
+  it('survive a throwing SDK processor: calls are answered, no store exits, and it is logged once', async () => {
     const told: unknown[] = [];
     breaking.isOn = true;
     onTracingFailure((error) => told.push(error));

@@ -203,7 +203,7 @@ describe('the HTTP gateway with TLS', () => {
     expect(await failure({ own: alice, roots: newRoot.cert })).to.match(/ECONNRESET|socket hang up/);
   });
 
-  it('ends the connections of a root that was taken away: an idle one at once, another with the answer that it waits for', async () => {
+  it('ends the connections of a root that was taken away: idle ones at once, others after the answer', async () => {
     const port = Number(gateway.address.split(':')[1]);
     const initialData = 'POST /v1/uids/42:next HTTP/1.1\r\nhost: localhost\r\n\r\n';
     const lines = await Promise.all(
@@ -250,7 +250,7 @@ describe('the HTTP gateway with TLS', () => {
     expect(received).to.not.include('HTTP/1.1');
   });
 
-  it('counts a connection until it is closed, secure or not yet, and cuts what has not said a word when it stops', async () => {
+  it('counts a connection until it closes, also before its handshake, and cuts silent ones at a stop', async () => {
     await ask({ own: alice });
     while (gateway.stats.openCount > 0) await turn();
     const silent = connectPlain(Number(gateway.address.split(':')[1]), '127.0.0.1').on('error', () => undefined);

@@ -7,7 +7,7 @@ describe('the HTTP status of an error', () => {
     expect(Object.keys(HTTP_STATUS)).to.have.members(Object.keys(ERRORS));
   });
 
-  it('tells a client of HTTP whether to come again: only what is retryable, and who gave up, is 429, 5xx or 499', () => {
+  it('uses the statuses 429, 5xx and 499 only for retryable errors and callers that gave up', () => {
     const comesAgain = Object.entries(HTTP_STATUS)
       .filter(([, status]) => status === 429 || status >= 499)
       .map(([code]) => code);

@@ -427,7 +427,7 @@ describe('HttpGateway', () => {
       expect(memory.callCounts.next).to.equal(0);
     });
 
-    it('takes as many connections as it has room for, in all and of one address, and others again when some have gone', async () => {
+    it('takes as many connections as it has room for, in all and per address, and more after a close', async () => {
       for (const limits of [{ connectionsMax: 2 }, { connectionsPerAddressMax: 2 }]) {
         const small = await start({ limits });
         const two = [0, 1].map(() => new RawConnection(small.address, `${NEXT}\r\n`));
@@ -461,7 +461,7 @@ describe('HttpGateway', () => {
       expect((await ask(small.address, { path: '/v1/uids/1' })).status).to.equal(200);
     });
 
-    it('cuts a connection whose requests run too far ahead of their answers, and serves none of what came behind', async () => {
+    it('cuts a connection whose requests run too far ahead of their answers, and drops the rest', async () => {
       let nowMs = 0;
       const small = await start({ limits: { pipelineDepthMax: 2 }, clock: { ...clock, nowMs: () => nowMs } });
       const bystander = new RawConnection(small.address, 'GET /v1/uids/1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
@@ -558,7 +558,7 @@ describe('HttpGateway', () => {
   });
 
   describe('when it drains', () => {
-    it('says so to who asks whether it is ready, and serves on with each answer the last of its connection', async () => {
+    it('reports that it is not ready, and closes each connection after its next answer', async () => {
       const kept = new RawConnection(gateway.address, 'GET /readyz HTTP/1.1\r\nhost: localhost\r\n\r\n');
       await kept.answers();
       expect(kept.received).to.include('HTTP/1.1 200').and.to.include('{"ready":true}');
@@ -572,7 +572,7 @@ describe('HttpGateway', () => {
       expect(kept.received).to.include('"seq":"1"');
     });
 
-    it('is left alone once nobody has asked for a while, at once when nobody did, and after a time whoever asks', async () => {
+    it('ends after a time without calls, at once if there were none, and at a limit in any case', async () => {
       const time = new VirtualClock();
       const asked = await start({ clock: time, limits: { quietMs: 100, quietWaitMaxMs: 500 } });
       asked.drain();

@@ -60,7 +60,7 @@ describe('search', () => {
     compare(keyValue, (random) => randomCalls(random, keyValueCall), 20_000);
   });
 
-  it('agrees with the exhaustive search and the exact check on 20,000 random histories of the sequence service', function () {
+  it('agrees with the exhaustive search and the exact check on 20,000 random histories', function () {
     this.timeout(30_000);
     const random = new SeededRandom(5);
     const seen = { ok: 0, illegal: 0 };

@@ -79,7 +79,7 @@ describe('conf-changer', () => {
   });
 
   describe('the progress', () => {
-    it('of a new member begins at the end of the log, as heard: the next quorum check cannot count it as silent', () => {
+    it('of a new member begins at the end of the log and counts as heard in the next quorum check', () => {
       const progress = tracked(applyChange(trackedOf({ voters: [1] }), changeOf('l2'), MADE)).progress.get(2)!;
       const { match, next, state, isActive, isLearner } = progress;
       expect({ match, next, state, isActive, isLearner }).to.deep.equal({ match: 0, next: 10, state: 'probe', isActive: true, isLearner: true });

@@ -179,7 +179,7 @@ describe('election', () => {
       { votedFor: 1, from: 3, granted: false },
     ];
     for (const { votedFor, from, granted } of rows) {
-      it(`a node that voted for ${votedFor ?? 'nobody'} ${granted ? 'grants' : 'refuses'} the vote of its term to ${from}`, () => {
+      it(`a node that voted for ${votedFor ?? 'nobody'} ${granted ? 'grants' : 'refuses'} ${from} its vote`, () => {
         const node = new TestNode({ hardState: { term: 1, votedFor } });
         node.hear(voteFrom(from, 1));
         expect(node.sent('voteReply')).to.deep.equal([{ from: 1, to: from, term: 1, type: 'voteReply', granted }]);
@@ -269,7 +269,7 @@ describe('election', () => {
     ];
     for (const type of ['vote', 'preVote'] as const) {
       for (const { terms, lastIndex, lastTerm, granted } of rows) {
-        it(`a voter with the log ${terms.join('')} ${granted ? 'grants' : 'refuses'} a ${type} to one that ends with term ${lastTerm} at ${lastIndex}`, () => {
+        it(`log ${terms.join('')} ${granted ? 'grants' : 'refuses'} a ${type} to ${lastTerm}/${lastIndex}`, () => {
           const node = new TestNode({ terms, hardState: { term: 2 } });
           node.hear({ from: 2, term: 3, type, lastIndex, lastTerm, isTransfer: false });
           expect(node.sent().map((message) => 'granted' in message && message.granted)).to.deep.equal([granted]);

@@ -137,7 +137,7 @@ describe('a leader', () => {
       { acknowledged: 3, committed: 3 },
     ];
     for (const { acknowledged, committed } of rows) {
-      it(`with entries of terms 1 and 2 before its no-op 3, ${acknowledged} on a majority: committed up to ${committed}`, () => {
+      it(`with terms 1 and 2 before its no-op 3 and ${acknowledged} on a majority commits ${committed}`, () => {
         const leader = leading({ terms: [1, 2], hardState: { term: 2 } });
         acknowledge(leader, { from: 2, index: acknowledged });
         expect([leader.core.log.commitIndex, leader.applied.length]).to.deep.equal([committed, committed]);
@@ -195,7 +195,7 @@ describe('a leader', () => {
       { leader: [4, 4, 4, 4], follower: [1, 1, 2, 2, 3, 3], asks: [4, 0] },
     ];
     for (const { leader: terms, follower, asks } of rows) {
-      it(`${follower.join('') || 'an empty log'} under ${terms.join('')} agrees after asking at ${asks.join(' and ')}`, () => {
+      it(`${follower.join('') || 'an empty log'} under ${terms.join('')} agrees after asks ${asks.join()}`, () => {
         const { asked, ends } = reconcile(terms, follower);
         expect(asked).to.deep.equal(asks);
         expect(ends).to.deep.equal([...terms, 10]);

@@ -62,7 +62,7 @@ describe('RaftLog', () => {
       { from: 4, to: 3, maxBytes: 1e9, found: [] },
     ];
     for (const { from, to, maxBytes, found } of rows) {
-      it(`in [${from}, ${to}] and ${maxBytes} bytes, across the border of disk and memory, are ${found.join(', ') || 'none'}`, () => {
+      it(`in [${from}, ${to}] and ${maxBytes} bytes, from disk and memory, are [${found.join(', ')}]`, () => {
         const { log } = logOf([1, 1], [1, 1]);
         expect(log.entries(from, to, maxBytes).map(({ index }) => index)).to.deep.equal(found);
       });
@@ -78,7 +78,7 @@ describe('RaftLog', () => {
       { index: 9, term: 1, isUpToDate: false },
     ];
     for (const { index, term, isUpToDate } of rows) {
-      it(`a log that ends with term ${term} at ${index} is ${isUpToDate ? '' : 'not '}as complete as one that ends with term 2 at 3`, () => {
+      it(`a log ending in term ${term} at ${index} is ${isUpToDate ? 'as complete as' : 'behind'} term 2 at 3`, () => {
         expect(logOf([1, 1, 2]).log.isUpToDate({ index, term })).to.equal(isUpToDate);
       });
     }

@@ -256,7 +256,7 @@ describe('a membership change', () => {
     expect(leader.members).to.equal('1 2');
   });
 
-  it('of members that nobody voted for cannot be begun from: an impossible configuration on disk stops the process', () => {
+  it('of an impossible configuration on disk stops the process', () => {
     expect(() => new TestNode({ confState: membersOf({ voters: [1, 2], learners: [2] }) })).to.throw('valid configuration');
   });
 });

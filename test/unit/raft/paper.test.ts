@@ -54,7 +54,7 @@ describe('what the Raft paper says, statement by statement', () => {
   });
 
   for (const role of ['follower', 'candidate'] as const) {
-    it(`Raft 5.2: a ${role} whose election timeout ends is a candidate of the next term, votes for itself and asks all others`, () => {
+    it(`Raft 5.2: a ${role} that times out campaigns in the next term, votes for itself and asks all`, () => {
       const node = nodeAs(role);
       node.timeOut();
       expect([node.core.role, node.core.term, node.core.votedFor]).to.deep.equal(['candidate', 2, 1]);
@@ -97,7 +97,7 @@ describe('what the Raft paper says, statement by statement', () => {
     [2, 3, false],
     [3, 2, false],
   ] as const) {
-    it(`Raft 5.2: who voted for ${votedFor ?? 'nobody'} in a term ${granted ? 'votes' : 'does not vote'} for ${from}: first come, first served`, () => {
+    it(`Raft 5.2: first come, first served: after ${votedFor ?? 'none'}, ${from} gets a vote: ${granted}`, () => {
       const node = new TestNode({ ...PLAIN, hardState: { term: 1, votedFor } });
       node.hear({ from, term: 1, type: 'vote', lastIndex: 0, lastTerm: 0, isTransfer: false });
       expect(node.sent('voteReply').map((reply) => [reply.to, reply.granted])).to.deep.equal([[from, granted]]);
@@ -161,7 +161,7 @@ describe('what the Raft paper says, statement by statement', () => {
     expect([leader.core.log.lastIndex, leader.disk.lastIndex, leader.core.log.hasUnstable]).to.deep.equal([2, 1, true]);
   });
 
-  it('Raft 5.3: a leader commits what a majority has, hands it out to be applied, and tells it with the next append', () => {
+  it('Raft 5.3: a leader commits and applies what a majority has, and tells it with the next append', () => {
     const leader = settled(PLAIN);
     leader.propose('a');
     leader.sent();
@@ -182,7 +182,7 @@ describe('what the Raft paper says, statement by statement', () => {
     [5, [2, 3, 4, 5], true],
   ];
   for (const [size, from, isCommitted] of ackers) {
-    it(`Raft 5.3: among ${size}, an entry that the leader and [${from.join()}] have is ${isCommitted ? '' : 'not '}committed`, () => {
+    it(`Raft 5.3: an entry on the leader and [${from.join()}] of ${size} is committed: ${isCommitted}`, () => {
       const leader = settled({ ...PLAIN, voters: votersOf(size) });
       leader.propose('a');
       for (const id of from) acknowledge(leader, { from: id });
@@ -191,7 +191,7 @@ describe('what the Raft paper says, statement by statement', () => {
   }
 
   for (const terms of [[], [2], [1, 2], [1]]) {
-    it(`Raft 5.3: with its own entry a leader commits all before it, ${terms.length === 0 ? 'none' : `of terms ${terms.join()}`}, and applies them in order`, () => {
+    it(`Raft 5.3: with its own entry a leader commits the terms [${terms.join()}] before it, in order`, () => {
       const leader = leading({ ...PLAIN, terms, hardState: { term: 2 } });
       leader.propose('a');
       acknowledge(leader, { from: 2 });
@@ -216,7 +216,7 @@ describe('what the Raft paper says, statement by statement', () => {
     [3, 3, 3, true],
   ];
   for (const [previousIndex, previousTerm, index, rejected] of checks) {
-    it(`Raft 5.3: a follower with entries of terms 1 and 2 ${rejected ? 'rejects' : 'accepts'} an append after ${previousIndex} of term ${previousTerm}`, () => {
+    it(`Raft 5.3: terms 1, 2 ${rejected ? 'reject' : 'accept'} an append at ${previousTerm}/${previousIndex}`, () => {
       const hardState = { term: 2, commitIndex: previousIndex === 1 && previousTerm === 2 ? 0 : 1 };
       const node = new TestNode({ ...PLAIN, terms: [1, 2], hardState });
       node.hear(append(2, { previousIndex, previousTerm }));
@@ -237,7 +237,7 @@ describe('what the Raft paper says, statement by statement', () => {
     [0, 0, [3], [3], [3]],
   ];
   for (const [previousIndex, previousTerm, terms, log, unstable] of merges) {
-    it(`Raft 5.3: a follower with terms 1 and 2 that gets ${terms.join()} after ${previousIndex} has ${log.join()}`, () => {
+    it(`Raft 5.3: a follower with terms 1, 2 given ${terms.join()} after ${previousIndex} has ${log.join()}`, () => {
       const node = new TestNode({ ...PLAIN, terms: [1, 2], hardState: { term: 2 }, isDiskSlow: true });
       node.hear(append(4, { previousIndex, previousTerm, entries: entriesOf(terms, previousIndex + 1) }));
       expect(node.terms).to.deep.equal(log);
@@ -265,7 +265,7 @@ describe('what the Raft paper says, statement by statement', () => {
   });
 
   for (const terms of [[1], [1, 2]]) {
-    it(`Raft 5.4.1: a vote request goes to all others with index and term of the last entry (the log is ${terms.join()})`, () => {
+    it(`Raft 5.4.1: a vote request tells all others the last index and term of the log ${terms.join()}`, () => {
       const node = new TestNode({ ...PLAIN, terms });
       node.timeOut();
       const last = [terms.length, terms.at(-1)];
@@ -288,7 +288,7 @@ describe('what the Raft paper says, statement by statement', () => {
     [[2, 1], 1, 1, false],
   ];
   for (const [terms, lastTerm, lastIndex, granted] of voters) {
-    it(`Raft 5.4.1: a voter with the log ${terms.join()} ${granted ? 'grants' : 'denies'} its vote to one that ends at ${lastIndex} with term ${lastTerm}`, () => {
+    it(`Raft 5.4.1: a voter with the log ${terms.join()} votes for ${lastTerm}/${lastIndex}: ${granted}`, () => {
       const node = new TestNode({ ...PLAIN, terms });
       node.hear({ from: 2, term: 3, type: 'vote', lastIndex, lastTerm, isTransfer: false });
       expect(node.sent('voteReply').map((reply) => reply.granted)).to.deep.equal([granted]);
@@ -300,7 +300,7 @@ describe('what the Raft paper says, statement by statement', () => {
     [2, 0],
     [3, 3],
   ] as const) {
-    it(`Raft 5.4.2: a leader of term 3 with entries of terms 1, 2, 3 of which ${index} are on a majority commits ${commitIndex}: only its own by counting`, () => {
+    it(`Raft 5.4.2: with ${index} of the terms 1, 2, 3 on a majority, term 3 commits ${commitIndex}`, () => {
       const leader = leading({ ...PLAIN, terms: [1, 2], hardState: { term: 2 } } satisfies TestNodeOptions);
       acknowledge(leader, { from: 2, index });
       expect(leader.core.log.commitIndex).to.equal(commitIndex);

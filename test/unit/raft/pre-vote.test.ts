@@ -5,7 +5,7 @@ import { acknowledge, candidate, leading, TestNode } from './test-node.js';
 describe('PreVote and CheckQuorum', () => {
   describe('the lease of a leader (thesis 4.2.3)', () => {
     for (const type of ['vote', 'preVote'] as const) {
-      it(`a follower that heard its leader within an election timeout does not answer a ${type} of a later term`, () => {
+      it(`a follower that heard its leader within an election timeout ignores a ${type} of a later term`, () => {
         const node = new TestNode({ hardState: { term: 1 } });
         node.hear({ from: 2, term: 1, type: 'heartbeat', commitIndex: 0, readRound: 0 });
         node.sent();

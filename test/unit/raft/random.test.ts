@@ -6,11 +6,11 @@ const [FIRST = 1, LAST = 200] = process.env['SEQSVR_SEEDS']?.split('-').map(Numb
 const SEEDS = LAST - FIRST + 1;
 const STEPS = 5_000;
 
-describe('random worlds (pure cores: changes of members, snapshots, loss, repetition, reordering, one-way cuts, slow disks, crashes)', function () {
+describe('random worlds (member changes, snapshots, unreliable links, slow disks, crashes)', function () {
   this.timeout(Math.max(60_000, SEEDS * 300));
 
   for (const size of [3, 5]) {
-    it(`${SEEDS} seeds with ${size} nodes: Raft invariants hold after every step, and replicas converge after the faults end`, () => {
+    it(`${size} nodes: Raft invariants hold after every step, and replicas converge after the faults end`, () => {
       const totals = { leaders: 0, committed: 0, reads: 0, memberships: 0, snapshots: 0 };
       for (let seed = FIRST; seed <= LAST; seed += 1) {
         const world = new Simulation({ seed, size });

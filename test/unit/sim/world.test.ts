@@ -15,7 +15,7 @@ describe('the time of a simulated world', () => {
     expect(error).to.be.instanceOf(TimeStandsStill);
   });
 
-  it('comes to every deadline that a process waits for, whatever the rate of its clock and however often it stood still', async () => {
+  it('reaches every deadline of a process, whatever the rate and the pauses of its clock', async () => {
     for (let seed = 1; seed <= 500; seed++) {
       const world = new World(seed);
       const random = world.fork();

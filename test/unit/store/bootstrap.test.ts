@@ -98,7 +98,7 @@ describe('bootstrapper', () => {
     expect(fatal.map(String)).to.deep.equal(['TypeError: a bug']);
   });
 
-  it('commits where a member says that it is, and believes nobody but the directory that the cluster knows', async () => {
+  it('commits the address that a member announces, but only from the directory that it knows', async () => {
     store.run({ ...INIT, members: MEMBERS.map((member) => ({ ...member, nodeUuid: uuidOf(member.id) })) });
     const moved = { ...memberOf(2), address: 'new:7100', nodeUuid: uuidOf(2) };
     const wiped = { ...memberOf(3), address: 'other:7100', nodeUuid: uuidOf(7) };

@@ -129,7 +129,7 @@ describe('/debug of an admin port without TLS', function () {
     return (await new DebugHandler(parts).answer(asked as unknown as IncomingMessage, { identify, signal })).status;
   }
 
-  it('is for admins alone where callers have names, from wherever they ask, and a denied look is written down', async () => {
+  it('is for admins alone where callers have names, from any address; a denied look is written down', async () => {
     for (const role of ROLES) expect(await statusFor('10.0.0.9', () => ({ role, name: 'x' })), role).to.equal(role === 'admin' ? 200 : 403);
     expect(await statusFor('127.0.0.1', () => undefined)).to.equal(401);
     expect(audited.map(({ role, who, outcome }) => `${role} ${who} ${outcome}`)).to.deep.equal([

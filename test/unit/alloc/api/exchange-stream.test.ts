@@ -393,7 +393,7 @@ describe('ExchangeStream', () => {
 
   describe('a STRICT frame', () => {
     for (const isStrict of [false, true]) {
-      it(`rests on one round that begins after it came, for all its sections${isStrict ? ', also when only the AllocSvr says so' : ''}`, async () => {
+      it(`rests on one round that begins after it came${isStrict ? ', if the node is strict' : ''}`, async () => {
         if (isStrict) {
           fixture.node.stop();
           await begin({ isStrict });
@@ -698,7 +698,7 @@ describe('ExchangeStream', () => {
       expect(() => fixture.service.charge("client 'carol'", { opCount: 1, numberCount: 1 })).to.not.throw();
     });
 
-    it('does not pay for a gateway, which has counted its callers itself: a node says so, or anybody where nobody is known', async () => {
+    it('does not pay for a gateway, which a node or any caller of an insecure port may claim to be', async () => {
       await begin({ limits: LIMITS });
       for (const [role, isFree] of [
         ['alloc', true],
@@ -714,7 +714,7 @@ describe('ExchangeStream', () => {
       }
     });
 
-    it('is refused in a frame, too, what would burn a counter, and has few numbers at a time all the same', async () => {
+    it('is refused what would burn a counter in a frame too, and still gets small ranges', async () => {
       fixture = new ExchangeFixture({ advanceLimits: { ...DEFAULT_ADVANCE_LIMITS, rangeMax: FREE_COUNT_MAX } });
       // Nothing else is in the way of a long range.
       fixture.store.raiseBy = 100_000n;

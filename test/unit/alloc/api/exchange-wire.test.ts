@@ -97,7 +97,7 @@ describe('Exchange over gRPC', () => {
     expect(alloc.exchangeStats).to.deep.include({ streamCount: 0, frameCount: 3, opCount: 7, lateOpCount: 1 });
   });
 
-  it('holds for a client who never reads no more than its replies that fit the connection, and others go on', async () => {
+  it('holds only the replies that fit the connection of a client that never reads, and serves others', async () => {
     store.raiseBy = 1_000_000_000n;
     const sent = 2_000;
     const abuser = open().read();

@@ -9,7 +9,7 @@ import type { Allocation } from '../../../../src/model/operation.js';
 const FRAMES = 30;
 
 describe('pending operations', () => {
-  it('of many frames that wait for one thing go on one frame in a turn, so that others are served between them', async () => {
+  it('of many frames that wait for one thing resume one frame per turn, between other callers', async () => {
     let raise = (): void => undefined;
     const raised = new Promise<void>((resolve) => (raise = resolve));
     const taken: Allocation = { type: 'allocation', first: 1n as Seq, last: 1n as Seq, epoch: 1 as Epoch };

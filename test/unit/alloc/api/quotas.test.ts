@@ -5,7 +5,7 @@ import { SeqError } from '../../../../src/base/errors.js';
 const LIMITS = { operationsPerSecond: 100, numbersPerSecond: 1_000, burstMs: 1_000 };
 
 describe('Quotas', () => {
-  it('refuses a caller that has used up its operations, with the time after which it may come again, and nobody else', () => {
+  it('refuses only the caller that has used up its operations, and tells it when to retry', () => {
     const quotas = new Quotas(LIMITS);
     expect(quotas.of('10.0.0.1', 0).refusal(120, 0)).to.equal(undefined);
     const refusal = quotas.of('10.0.0.1', 0).refusal(1, 0);

@@ -75,7 +75,7 @@ describe('early readers of an AllocSvr', () => {
       expect([await tokensWithin(99), await tokensWithin(1), await tokensWithin(500)]).to.deep.equal([[], [7], []]);
     });
 
-    it('gets its token late after a takeover if it is one of many idle ones, and at once if its counter is settled', async () => {
+    it('gets its token late after a takeover if it is one of many idle ones, unless it is settled', async () => {
       fixture.store.assign('a', 1);
       fixture.store.push();
       await settle('before', 1_900n);

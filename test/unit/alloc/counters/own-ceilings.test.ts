@@ -115,7 +115,7 @@ describe('own ceilings at the owner', () => {
   });
 
   for (const perSecond of [1_000, 30_000, 1_000_000]) {
-    it(`keep a key that takes ${perSecond} numbers a second from lifting its neighbours, and raise it ahead of need`, () => {
+    it(`keep a key at ${perSecond} numbers a second from lifting its neighbours, and raise it early`, () => {
       const keys = new KeySection();
       keys.serve([LARGE], { perSecond, seconds: 5 });
       keys.waitCount = 0;

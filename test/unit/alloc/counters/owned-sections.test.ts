@@ -38,7 +38,7 @@ describe('OwnedSections', () => {
     });
   });
 
-  it('adds up what open windows still hold, and counts nothing of a section that is sealed or was never asked for', () => {
+  it('sums what is left in open windows, without sealed or unused sections', () => {
     sections.adopt([run(0, 3, 1)]);
     expect(sections.unusedCount).to.equal(0n);
     get(0)?.take(3 as Slot, 30);
@@ -118,7 +118,7 @@ describe('OwnedSections', () => {
     }
   });
 
-  it('finds at once what was asked for before, and nothing else: no section never opened, lost or of somebody else', () => {
+  it('finds a section that was used before at once, but no unopened, lost or foreign one', () => {
     sections.adopt([run(2, 3, 1)]);
     const at = (section: number) => sections.at(section as SectionId);
     expect([0, 2, 3, 4, 5, 1_000_000].map(at)).to.deep.equal(Array.from({ length: 6 }, () => undefined));

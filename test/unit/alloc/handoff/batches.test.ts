@@ -58,7 +58,7 @@ describe('a handoff of many sections', () => {
   });
 
   for (const level of [2, 3]) {
-    it(`sends ${level === 3 ? 'sparse pages' : 'only pages that release 0.2.0 reads'} at cluster level ${level}`, async () => {
+    it(`sends ${level === 3 ? 'sparse pages' : 'only pages that 0.2.0 reads'} at level ${level}`, async () => {
       await start(4, { level });
       const formats = new Set<boolean | undefined>();
       fixture.faults.tamper = (chunk) => {
@@ -120,7 +120,7 @@ describe('a handoff of many sections', () => {
     expect([a.isUp, nextNumbersAt(b)]).to.deep.equal([false, [2n]]);
   });
 
-  it('keeps renewing its lease while it saves the counters, so that the arbiter does not take the sections', async () => {
+  it('keeps renewing its lease while it saves the counters, so that it keeps its sections', async () => {
     await start(3);
     fixture.successorCount = 0;
     fixture.saveMs = 5_000;
@@ -174,7 +174,7 @@ describe('a handoff of many sections', () => {
   describe('that does not finish', () => {
     const drain = () => Promise.all([a.node.drain({ withinMs: 4_000 }), fixture.clock.elapse(4_000)]);
 
-    it('reports the sections that a stop could not move in time, and those whose counters were never fetched', async () => {
+    it('reports sections that a stop could not move in time, or whose counters were never fetched', async () => {
       await start(5, { isUsed: (section) => section < 3 });
       fixture.faults.isDown = true;
       moveAll();

@@ -98,7 +98,7 @@ describe('CountersFile', () => {
     expect(readdirSync(folder)).to.deep.equal([]);
   });
 
-  it('is not taken away by a removal that began before it, or by a late one for the file that it replaced', async () => {
+  it('survives a removal that began before it, and a late removal of the file that it replaced', async () => {
     await new CountersFile(folder, 'a' as AllocId).save(all, CLUSTER);
     void file.remove();
     await file.save(all, CLUSTER);

@@ -73,7 +73,7 @@ describe('the handoff', () => {
       ]);
     });
 
-    it('hands over in one release what it copied in one stream; an untouched section goes before it, with nothing to copy', async () => {
+    it('releases the sections of one stream together, after the untouched ones that need no copy', async () => {
       give(a, 2);
       takes(0, 0, 1);
       takes(1, 0, 2);
@@ -159,7 +159,7 @@ describe('the handoff', () => {
       expect(fixture.next(b, 0)).to.equal(11n);
     });
 
-    it('answers an advance that waited for the counters without waiting for a raise that it does not need', async () => {
+    it('answers an advance that waited for the counters without waiting for a needless raise', async () => {
       takes(0, 0, 9);
       fixture.faults.isBrokenAtSeal = true;
       plan(b, 0);

@@ -179,7 +179,7 @@ describe('the handoff, with every step drawn', () => {
   const met = { numbers: 0, releases: 0, exact: 0, fellBack: 0 };
 
   for (let first = 1; first <= 49; first += 8) {
-    it(`keeps every number unique and in order, whatever breaks, is lost or crashes (seeds ${first} to ${first + 7})`, async () => {
+    it(`keeps numbers unique and in order through every fault (seeds ${first} to ${first + 7})`, async () => {
       for (let seed = first; seed < first + 8; seed++) {
         const play = new Play(seed, { isHostile: true });
         try {

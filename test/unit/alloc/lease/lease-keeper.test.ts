@@ -172,7 +172,7 @@ describe('LeaseKeeper', () => {
     }
   });
 
-  it('keeps the lease while the leader is paused and another one takes over, for no attempt waits for the one before', async () => {
+  it('keeps the lease while a paused leader is replaced, because attempts overlap', async () => {
     const asked: string[] = [];
     keeper = new LeaseKeeper({
       ...quiet,
@@ -194,7 +194,7 @@ describe('LeaseKeeper', () => {
     }
   });
 
-  it('tells one failure in five seconds while the store is down, and the next one as soon as a renewal got through between', async () => {
+  it('reports one failure in five seconds, and the next one at once after a successful renewal', async () => {
     const failures = (): number[] => events.flatMap((event) => (event.type === 'renewalFailed' ? [event.leftOutCount] : []));
     keeper.start();
     const failFor = async (rounds: number): Promise<void> => {

@@ -32,7 +32,7 @@ describe('SelfFence', () => {
     });
   });
 
-  it('asks the store at once, and ends nothing when the section is ours: a lying client takes nothing down', async () => {
+  it('asks the store, and ends nothing when the section is ours: a lying client takes nothing down', async () => {
     fence.suspect(served(7));
     expect(asked.map(({ sections }) => sections.map(({ section, epoch }) => [section, epoch]))).to.deep.equal([[[7, 3]]]);
     asked[0]!.answer(true);

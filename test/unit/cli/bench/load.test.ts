@@ -13,7 +13,7 @@ describe('a load', () => {
     expect([fixture.stats.latency.count, fixture.stats.lateCount]).to.deep.equal([100, 0]);
   });
 
-  it('counts latency from when a call was due: a stall of a second is seen by all calls that it kept waiting', async () => {
+  it('counts latency from when a call was due, so every call that a stall delays shows it', async () => {
     const fixture = new LoadFixture({ ratePerSecond: 1_000, durationMs: 3_000 }, () => 1);
     await fixture.elapse(1_000);
     // The whole process stands still, as in a long garbage collection: nothing is made meanwhile.

@@ -83,7 +83,7 @@ describe('certificate interoperability with OpenSSL', () => {
     });
   }
 
-  it('are good, and have what is between them and their root, when another one than the root has signed them', async () => {
+  it('are valid and include their chain when an intermediate CA has signed them', async () => {
     openssl('req', '-x509', '-nodes', '-days', '30', ...EC, '-subj', '/CN=root', '-keyout', 'ca.key', '-out', 'ca.crt');
     openssl('req', '-nodes', ...EC, '-subj', '/CN=issuing', '-keyout', 'sub.key', '-out', 'sub.csr');
     write('sub.ext', 'basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\nsubjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n');

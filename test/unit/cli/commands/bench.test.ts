@@ -115,7 +115,7 @@ describe('seqctl bench', () => {
     expect(server.callCounts.next).to.equal(0);
   });
 
-  it('runs against a server, prints JSON with 64-bit numbers as strings, takes all uids when there are few, and refuses more than there are', async () => {
+  it('prints JSON with 64-bit strings, uses all uids of a small set, and refuses more than it has', async () => {
     await using server = await MemorySeqServer.start({ firstUid: 0n, lastUid: 99n });
     const { streams, out } = printed();
     const args: BenchArgs = { ...ARGS, endpoints: [server.address], output: 'json' };

@@ -78,7 +78,7 @@ describe('cluster view', () => {
     expect(view(...all)).to.deep.include({ health: 'healthy', problems: [], clusterId: 'c', routingVersion: { generation: 7n, value: 3n } });
   });
 
-  it('stays healthy but warns about an AllocSvr that is absent, draining or drained, and not about a removed one', () => {
+  it('stays healthy but warns about an absent, draining or drained AllocSvr, not a removed one', () => {
     const seen = (change: Partial<AllocMember>, own: NodeAnswer) => {
       const allocs = ALLOCS.map((one, at) => ({ ...one, state: 'joined', sectionCount: 0, heardMsAgo: 5n, ...(at === 1 && change) }));
       const { health, nodes, warnings } = view(store(1, { allocs }), store(2), store(3), alloc(1), own);

@@ -56,7 +56,7 @@ describe('debug bundle', function () {
     expect(bad).to.include('"line": 6').and.not.to.include('s3cret');
   });
 
-  it('has what the doctor says of the certificates of each config, and nothing that is in them or where they are', async () => {
+  it("has the doctor's findings on each config's certificates, but not their contents or paths", async () => {
     const own = await leaf({ role: 'alloc', name: 'b' });
     const [caFile, cert, key] = [file('ca', ca.cert), file('crt', own.cert), file('key', own.key)];
     const config = file(

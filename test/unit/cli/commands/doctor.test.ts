@@ -139,7 +139,7 @@ describe('doctor', () => {
       expect(missing?.what).to.include('cannot be read');
     });
 
-    it('says of stores of a config that are not up that they may not have started, and of endpoints that they are down', async () => {
+    it('says that unreachable stores of a config may not have started, and that endpoints are down', async () => {
       const file = join(folder, 'good.yaml');
       writeFileSync(file, ALLOC);
       const verdicts = async (config: string | undefined) =>

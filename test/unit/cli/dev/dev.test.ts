@@ -54,7 +54,7 @@ describe('seqsvr dev', function () {
     return BigInt(JSON.parse(out).seq);
   }
 
-  it('serves behind one address, survives kill -9 of nodes and of itself, refuses a twin, stops cleanly, and ends with a sentence when its data are deleted', async () => {
+  it('has one address, survives kill -9, refuses a twin, stops cleanly, and reports deleted data', async () => {
     const first = await start();
     const one = await next();
     expect(await next()).to.equal(one + 1n);

@@ -11,7 +11,7 @@ describe('the counters of a source', () => {
     ['multiples of 2^22', (at: number) => BigInt(at) << 22n],
     ['up to the last uid', (at: number) => 2n ** 64n - 1n - BigInt(at) * 99_999_999n],
   ] as const) {
-    it(`are each uid once, with its largest number and the row of that, in the order in which they came: ${what}`, () => {
+    it(`are each uid once, with its largest number and row, in the order in which they came: ${what}`, () => {
       const random = new SeededRandom(7);
       const counters = new SourceCounters();
       const expected = new Map<bigint, { readonly uid: bigint; readonly seq: bigint; readonly row: number }>();

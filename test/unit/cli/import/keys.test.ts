@@ -61,7 +61,8 @@ const DAMAGED_KEYS = [
 
 describe('a table of keys', () => {
   for (const [text, expected, origin = 'unknown'] of TABLES) {
-    it(`${typeof expected === 'string' ? 'is refused' : 'is read exactly'}: ${JSON.stringify(text.toString())}`, async () => {
+    const shown = JSON.stringify(text.toString());
+    it(`${typeof expected === 'string' ? 'is refused' : 'is read exactly'}: ${shown}`, async () => {
       const pairs = await Readable.from(pairsOf({ chunks: Readable.from([text]), name: 'list', keys: origin }))
         .toArray()
         .catch((error: unknown) => error);

@@ -43,7 +43,7 @@ describe('an import from Redis', () => {
     server.close();
   });
 
-  it('goes through all keys under the prefix, taken as it is, and passes over what is no counter of a uid', async () => {
+  it('scans all keys under the literal prefix, and skips those that are no counter of a uid', async () => {
     script = {
       ...STANDALONE,
       'auth alice geheim': 'OK',

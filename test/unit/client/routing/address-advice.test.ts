@@ -8,7 +8,7 @@ import { VirtualClock } from '../../virtual-clock.js';
 describe('a client that cannot reach an advertised address', () => {
   const REFUSED = new SeqError('UNAVAILABLE', 'refused');
 
-  it('names the address and the cure in its errors, unless the address has answered before or all is down', async () => {
+  it('names the address and the cure in its errors, unless it has answered before or all is down', async () => {
     await using memory = await MemorySeqServer.start();
     const advertised = await FaultyProxy.open({ swallowed: 0, target: memory.address });
     const { address } = advertised;

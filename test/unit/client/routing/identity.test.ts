@@ -42,7 +42,7 @@ describe('a client that knows its cluster, at a node that ignores its headers', 
     [7, 1n],
     [99, 5_001n],
   ] as const) {
-    it(`${expected === 1n ? 'accepts' : 'refuses'} a node of 0.1.0 in generation ${generation}, if its upgraded cluster is in generation 7`, async () => {
+    it(`${expected === 1n ? 'accepts' : 'refuses'} a 0.1.0 node of generation ${generation} in 7`, async () => {
       cluster.table = { ...own, foundingId: undefined };
       cluster.script = [
         { seq: 1n, epoch: 5n, routing: tableOf(5, ['a:1'], generation) },
@@ -129,7 +129,7 @@ describe('a client with a set map', () => {
   });
 
   for (const foundingId of [FOUNDING, NO_FOUNDING_ID])
-    it(`refuses a set that was founded anew since the map recorded ${foundingId === FOUNDING ? 'its' : 'that it has no'} founding id`, async () => {
+    it(`refuses a set founded anew since the map had ${foundingId === FOUNDING ? 'its' : 'no'} id`, async () => {
       const [home, wiped] = [await startSet(0n, OWN), await startSet(1_000n, OTHER)];
       wiped.setTable({ ...wiped.table, version: { generation: 2, value: 1 }, foundingId: THIRD });
       const map = mapOf(1, [

@@ -21,7 +21,7 @@ describe('client/route-refresh', () => {
     [200, [], 1],
     [200, ['a:1'], 3],
   ] as const) {
-    it(`asks ${askedCount} of 3 slow seeds after a stall of ${stallMs} ms, with ${known.length} nodes in its table`, async () => {
+    it(`asks ${askedCount} of 3 slow seeds after a ${stallMs} ms stall, knowing ${known.length} nodes`, async () => {
       const fixture = new Fixture(['a:1', 'b:1', 'c:1'], { delayMs: 2_000, known });
       const refresh = fixture.route.refresh();
       fixture.clock.stall(stallMs);

@@ -138,7 +138,7 @@ describe('client, with several sets', function () {
     await expectIdle(() => client.next(5n), client, clock);
   });
 
-  it('never returns a number at or below one that it was given before: a counter that went back is not believed', async () => {
+  it('never returns a number at or below one that it has received before', async () => {
     const [server] = (await startSets(1)) as [MemorySeqServer];
     const client = await connect(server.address);
     server.setLastSeq(5n, 1_000n);

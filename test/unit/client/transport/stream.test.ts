@@ -229,7 +229,7 @@ describe('OperationStream', () => {
     });
   }
 
-  it('drops a late answer of a stream that was given up, also when it has the id of a frame on the next one', async () => {
+  it('drops a late answer of a stream that was given up, even with the id of a newer frame', async () => {
     fixture.send(1);
     await fixture.turn();
     const former = fixture.stream;
@@ -242,7 +242,7 @@ describe('OperationStream', () => {
     await fixture.idle();
   });
 
-  it('fails what was on a broken stream as one attempt that may have been done, and sends what was in line on the next', async () => {
+  it('fails what was on a broken stream as one attempt of unknown outcome, and resends the queue', async () => {
     const sent = fixture.send(FRAMES_IN_FLIGHT * FLUSH_THRESHOLD_OPS);
     const [inLine] = fixture.send(1);
     fixture.stream.break(new SeqError('UNAVAILABLE', 'gone', { definite: false }));

@@ -27,7 +27,7 @@ describe('RaftDriver, changes of members', () => {
       ]);
   });
 
-  it('are on every disk by themselves, with the commit index: whoever restarts counts votes among the members of now', async () => {
+  it('are persisted with the commit index, so that a restarted node counts the present voters', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const savedIndexes = (): number[] => fixture.nodes.map(({ storage }) => storage.appliedIndex);
@@ -72,7 +72,7 @@ describe('RaftDriver, changes of members', () => {
     expect(codeOf(outcome.error)).to.equal('NOT_LEADER definite');
   });
 
-  it('that the state machine refuses leave the members as they are, everywhere, and the next one may come', async () => {
+  it('that the state machine refuses change no member anywhere, and do not block the next one', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     const refused = watch(leader.driver.changeMembers(change('v4 v5', { context: 'no' })));
@@ -84,7 +84,7 @@ describe('RaftDriver, changes of members', () => {
     await fixture.expectRecovery();
   });
 
-  it('that leave a joint configuration cannot be refused by the state machine: they only end what it took', async () => {
+  it('that leave a joint configuration cannot be refused by the state machine', async () => {
     const fixture = new DriverFixture(3);
     const leader = await fixture.begin();
     void leader.driver.changeMembers(change('l3', { transition: 'explicit' }));

@@ -16,7 +16,7 @@ describe('DriverStats', () => {
     expect([sumMs(stats), missed(stats)]).to.deep.equal([8, 0]);
   });
 
-  it('counts a heartbeat as missed when the next one is due without an answer, and not when a read sends one at once', () => {
+  it('counts a heartbeat as missed when the next one is due, not when a read sends one early', () => {
     const stats = new DriverStats({ heartbeatMs: 100 });
     for (const ms of [0, 1, 50, 100, 101, 200]) stats.heartbeatSent(PEER, ms);
     expect(missed(stats)).to.equal(2);

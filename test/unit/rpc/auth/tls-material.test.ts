@@ -73,7 +73,7 @@ describe('a PEM text', () => {
 });
 
 describe('the files of one side of TLS', () => {
-  it('may have the chain in any order: the certificate of the key comes first, and behind each one the one that signed it', () => {
+  it('may have the chain in any order, and sorts it from the leaf to the root', () => {
     const { material } = usableMaterial({ ca: one, cert: one + own.cert, key: own.key });
     expect(material.cert).to.equal(own.cert + one);
     expect(usableMaterial({ ca: one, cert: own.cert + two + one, key: own.key }).material.cert).to.equal(own.cert + two + one);

@@ -294,7 +294,7 @@ describe('a gRPC port with TLS', () => {
     await route(channel);
   });
 
-  it('tells the audit trail of every change: who, from where, what, and what came of it, denied ones included', async () => {
+  it('audits every change with its caller, address, subject and outcome, including denied ones', async () => {
     const { address } = await serve({ isCertificateRequired: false });
     const ask = (channel: GrpcChannel, name: string) => channel.call(AdminServiceService.transferLeader, { name }, { timeoutMs: 2_000 });
     await ask(dial(address, await leaf({ role: 'admin', name: 'carol' })), 's2');
@@ -311,7 +311,7 @@ describe('a gRPC port with TLS', () => {
     expect(trail[1]?.details).to.contain("client 'alice' may not call");
   });
 
-  it('knows whose share a call uses up: by certificate, by token, and of a node nobody’s when its callers were counted', async () => {
+  it('charges a call to its certificate or token, and to nobody if a node has counted its callers', async () => {
     const { address } = await serve({ isCertificateRequired: false });
     await route(dial(address, client));
     await route(dial(address, undefined, { token: TOKEN }));
@@ -331,7 +331,7 @@ describe('a gRPC port with TLS', () => {
     await route(dial(address, client));
   });
 
-  it('is dialled anew with a certificate that a caller has replaced, while old calls end where they began', async () => {
+  it('is dialled anew with a replaced certificate, while open calls end on the old connection', async () => {
     const { address } = await serve();
     const own = new TlsIdentity({ ca: ca.cert, ...client });
     const channel = new GrpcChannel({ address, clock: systemClock, security: { identity: own } });

@@ -70,7 +70,7 @@ describe('Channel', function () {
     await expectIdle(() => get(channel), channel, server);
   });
 
-  it('closes a connection that was given up while it connected, once the stream that waited on it has ended', async () => {
+  it('closes a connection that was given up while it connected, once its waiting stream has ended', async () => {
     const server = await serve(() => ({}));
     const proxy = await opened({ swallowed: 1, target: server.address });
     let skewMs = 0;

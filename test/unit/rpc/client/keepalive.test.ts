@@ -2,7 +2,7 @@ import { expect } from 'chai';
 import { SilenceDetector, SILENT_MS } from '../../../../src/rpc/client/keepalive.js';
 
 describe('SilenceDetector', () => {
-  it('gives a connection up once calls have waited for long enough without a word, however short each of them is', () => {
+  it('gives a connection up once calls have waited long enough in all, however short each one is', () => {
     const silence = new SilenceDetector();
     silence.onReply(1_000);
     const givenUp = [1_250, 1_500, 1_750, 2_000].map((nowMs) => silence.onTimeout(nowMs - 249, nowMs, nowMs));
@@ -23,7 +23,7 @@ describe('SilenceDetector', () => {
     expect(silence.onTimeout(0, SILENT_MS, 5 * SILENT_MS)).to.equal(true);
   });
 
-  it('has more patience with each further connection, for the server may be the silent one, until something is heard', () => {
+  it('waits longer on each further connection until the server answers', () => {
     const silence = new SilenceDetector();
     const lifeOf = (beganMs: number): number => {
       let nowMs = beganMs;

@@ -331,7 +331,7 @@ describe('limiters of a gRPC server', () => {
     expect(server.stats.calls.openCount).to.equal(1);
   });
 
-  it('takes no call with more header fields than any has use for, from who does not acknowledge the bound either', async () => {
+  it('rejects a call with too many header fields, even if the client never acknowledged the limit', async () => {
     const socket = await dial();
     const callWith = (fieldCount: number, stream: number): Buffer => {
       const more = Array.from({ length: fieldCount }, (_, at) => [`x-more-${at}`, 'm'] as const);
@@ -357,7 +357,7 @@ describe('limiters of a gRPC server', () => {
     await http2();
   });
 
-  it('cuts a connection that sends more PING frames in one turn than anybody has use for, and keeps its address out for a while', async () => {
+  it('cuts a connection that sends too many PING frames in one turn, and blocks its address a while', async () => {
     const pings = (count: number): Buffer =>
       Buffer.concat(Array.from({ length: count }, () => frame({ type: TYPES.ping, payload: Buffer.alloc(8) })));
     const honest = await dial();
@@ -396,7 +396,7 @@ describe('limiters of a gRPC server', () => {
     channel.close();
   });
 
-  it('blames a connection for calls that are taken back in the same breath, counts none of them as open, and cuts it at last', async () => {
+  it('blames a connection for calls that it resets at once, counts none as open, and finally cuts it', async () => {
     const socket = await dial(PREFACE);
     const payload = callHeaders('/seqsvr.v1.RouteService/GetRoute');
     const takenBack = Array.from({ length: 100 }, (_, at) => 1 + 2 * at).flatMap((stream) => [

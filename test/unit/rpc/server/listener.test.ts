@@ -194,7 +194,7 @@ for (const port of PORTS) {
       expect(await late.answered).to.equal(false);
     });
 
-    it('answers requests in flight when it closes, closes idle connections, and frees its port and timers', async () => {
+    it('answers requests in flight when it closes, and frees idle connections, its port and timers', async () => {
       await start();
       const [silent, idle] = [(await dial()).resume(), await caller()];
       expect(await idle.call()).to.equal(true);

@@ -138,7 +138,7 @@ describe('Health', () => {
     while (clock.timerCount > 0) await new Promise((resolve) => setImmediate(resolve));
   });
 
-  it('serves no more once it is closed, though somebody still says so: a store hears of new versions while it stops', async () => {
+  it('serves no more once it is closed, though somebody still says so', async () => {
     const { health, channel } = await startHealth();
     health.set(true);
     health.close();
@@ -146,7 +146,7 @@ describe('Health', () => {
     expect(await check(channel, '')).to.equal(Serving.NOT_SERVING);
   });
 
-  it('serves no more once it is closed, though its source still does: a node that is leaving gets no new callers', async () => {
+  it('serves no more once it is closed, though its source still does', async () => {
     const clock = new VirtualClock();
     const { health, channel } = await startHealth({ clock, isServing: () => true });
     expect(await check(channel, '')).to.equal(Serving.SERVING);

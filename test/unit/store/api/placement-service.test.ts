@@ -78,7 +78,7 @@ describe('PlacementService', () => {
 
   const B_GETS: readonly PlannedMove[] = [{ firstSection: toSectionId(3), sectionCount: 2, toAllocId: B.allocId, reason: 'operator' }];
 
-  it('answers no question before a quorum has confirmed that it still leads: another one may, and know more', async () => {
+  it('answers no query before a quorum has confirmed that it still leads', async () => {
     node.isDeposed = true;
     const calls = [
       channel.call(Placement.getArbiter, {}, CALL),

@@ -62,7 +62,7 @@ describe('the history of routes', () => {
     expect(step?.changes).to.deep.equal([{ firstSection: 4, sectionCount: 6, from: undefined, fromEpoch: 0, to: 'a', toEpoch: 1 }]);
   });
 
-  it('compares by runs and not by section: a million sections that all changed hands a thousand times are no work', () => {
+  it('compares by runs, so that a million sections that changed owners a thousand times are cheap', () => {
     const history = new RouteHistory();
     const sectionCount = 1_000_000;
     const geometry = { firstUid: 0n, lastUid: BigInt(sectionCount - 1), uidsPerSection: 1 };

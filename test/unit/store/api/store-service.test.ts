@@ -131,7 +131,7 @@ describe('StoreService', () => {
       CALL,
     );
 
-  it('tells an AllocSvr that is too old for the cluster so, when it registers and when it renews, and keeps no lease for it', async () => {
+  it('refuses to register or renew an AllocSvr that is too old for the cluster, and keeps no lease', async () => {
     node.outdated.add(A.allocId);
     for (const [call, words] of [
       [register({ knownLevel: 1 }), 'a1 knows level 1'],
@@ -144,7 +144,7 @@ describe('StoreService', () => {
   });
 
   describe('renew', () => {
-    it("answers with the committed lease and, when the caller's table is older, the newest with its windows", async () => {
+    it("answers with the committed lease, and with the table and windows if the caller's is older", async () => {
       node.store.assign(A, 0, 70);
       const { lease, assignment } = await renew();
       expect(lease).to.deep.equal({ ...INIT.lease, waitMs: 3184 });
@@ -181,7 +181,7 @@ describe('StoreService', () => {
       });
     }
 
-    it('who is superseded is said only after a quorum round, by renew, raise and watch alike: a deposed leader must not end a living run', async () => {
+    it('reports a superseded incarnation only after a quorum round, in renew, raise and watch', async () => {
       node.store.register(LATER_A);
       node.duringConfirmation = () => {
         throw NOT_LEADER;

@@ -159,7 +159,7 @@ describe('StoreClient', () => {
     await expectRecovery();
   });
 
-  it('sends the raises of one call in one request, also after a redirect, and returns an outcome for each', async () => {
+  it('sends the raises of one call in one request, also after a redirect, with an outcome for each', async () => {
     const leader = await node();
     const follower = await node(toLeader(leader.address));
     connectTo([follower.address]);

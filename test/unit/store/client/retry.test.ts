@@ -64,7 +64,7 @@ describe('CallBudget', () => {
     expect(call.spent()).to.include({ code: 'UNAVAILABLE', definite: true, attempts: 1 });
   });
 
-  it('never ends with a definite error once an attempt may have arrived, not even when the last one was refused', () => {
+  it('never fails definitely once an attempt may have arrived, even if the last one was refused', () => {
     const call = budget();
     call.failed(timeout);
     const refused = new SeqError('NOT_OWNER', 'superseded');

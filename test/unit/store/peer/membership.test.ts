@@ -139,7 +139,7 @@ describe('peers that come and go', function () {
       return [joiningMember, address];
     }
 
-    it('takes a leader that is not in its file and names it by its directory, and answers where the leader says it is', async () => {
+    it('accepts a leader outside its file that names its directory, and answers at its address', async () => {
       const [joiningMember, address] = await joining();
       const leader = fixture.peer(4, [JOINER], { peerAddress: '' });
       const leaderAddress = await leader.listen();

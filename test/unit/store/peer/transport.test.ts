@@ -140,7 +140,7 @@ describe('peer transport', function () {
       for (const stream of streams) stream.cancel();
     });
 
-    it('drops a message in the name of another, one for another and one that says nothing, and takes the rest of the frame', async () => {
+    it('drops a message with a false sender, another receiver or no content, and takes the rest', async () => {
       const two = fixture.peer(2);
       const stream = fixture.rawStreamTo(await two.listen());
       stream.on('data', () => undefined);
@@ -195,7 +195,7 @@ describe('peer transport', function () {
       }
     });
 
-    it('cuts what one turn sends into frames that the other side takes: a follower far behind keeps its link', async () => {
+    it('cuts one turn into frames that the peer accepts, so that a lagging follower keeps its link', async () => {
       const [one, two] = await fixture.pair();
       for (let index = 1; index <= 8; index += 1) one.transport.send(append(1, 2, new Uint8Array(1024 * 1024), index));
       one.transport.send(append(1, 2, new Uint8Array(5 * 1024 * 1024), 9));

@@ -34,7 +34,7 @@ describe('a data directory becomes another node', () => {
     expect((await findIdentity(path))?.nodeUuid).to.equal(NEXT.nodeUuid);
   });
 
-  it('never half: cut short in the change, no store starts there, and it can be run again with the identity of before', async () => {
+  it('never half: if it is cut short, no store starts there, and it can be run again', async () => {
     const failure = new Error('cut short');
     expect(await errorOf(reidentify(path, NEXT, () => Promise.reject(failure)))).to.equal(failure);
     await expectHalf();
@@ -54,7 +54,7 @@ describe('a data directory becomes another node', () => {
     await opened.storage.close();
   });
 
-  it('changes nothing where a store runs, where the data is damaged or quarantined, and where there is none', async () => {
+  it('changes nothing where a store runs, or where the data is damaged, quarantined or absent', async () => {
     const { storage } = await openAt(path);
     expect(SeqError.is(await errorOf(reidentify(path, NEXT, grow)), 'INVALID_ARGUMENT')).to.equal(true);
     await storage.close();

@@ -121,7 +121,7 @@ describe('state machine: incarnations that ended', () => {
     expect(store.state.mayOwn(LATER_A)).to.equal(true);
   });
 
-  it('notes the death of a superseded run without touching the newest, and of a run whose register is still on its way', () => {
+  it('notes the death of a superseded run alone, and of a run whose register is still on its way', () => {
     const store = TestReplica.with(A);
     store.register(LATER_A);
     store.run({ type: 'reportDeath', ...A, reason: 'exit 1', atMs: 1 });

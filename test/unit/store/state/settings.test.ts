@@ -131,7 +131,7 @@ describe('state machine: pins', () => {
     expect(pinned(restarted(store))).to.deep.equal([]);
   });
 
-  it('are a new version of the table, so that no plan made without them counts; what is no news changes nothing', () => {
+  it('make a new version of the table, which voids older plans, unless they change nothing', () => {
     const store = TestReplica.with(A);
     store.assign(A, 0, 10);
     const before = store.state.version.value;

@@ -82,7 +82,7 @@ describe('data directory', function () {
     await expectError(openDataDir(folder.in('other'), NODE), 'INVALID_ARGUMENT', 'holds lost');
   });
 
-  it('is one that a node has lived in as soon as it has an identity, and also when its data were put aside', async () => {
+  it('counts as used as soon as it has an identity, and also when its data were put aside', async () => {
     expect(await wasUsed(path)).to.equal(false);
     await mkdir(`${path}/lost+found`, { recursive: true });
     expect(await wasUsed(path)).to.equal(false);
@@ -177,7 +177,7 @@ describe('data directory', function () {
     await opened.storage.close();
   });
 
-  it('is damaged, never empty, when another start lived a whole life just before a broken leftover was cleared away', async () => {
+  it('is damaged, never empty, if another process used it just before a leftover was cleared', async () => {
     await openDataDir(path, NODE);
     await writeFile(`${await madeIn(path, 'db')}/CURRENT`, 'MANIFEST-0000');
     const paused = pausedAt(await openDataDir(path, NODE), { ask: 2, when: 'after' }, () => startVoteAndEnd(path));
@@ -263,7 +263,7 @@ describe('data directory', function () {
     }
   });
 
-  it('is refused, and not damaged, when a newer program wrote its identity: a note of damage would keep that one out', async () => {
+  it('is refused, and not marked as damaged, when a newer program wrote its identity', async () => {
     await openDataDir(path, NODE);
     const file = `${path}/identity.json`;
     await writeFile(file, (await readFile(file, 'utf8')).replace('"format": 1', '"format": 2'));

@@ -68,7 +68,7 @@ describe('log of chunks', () => {
     expect(() => log.entryAt(2)).to.throw(CorruptionError, 'log chunk 1 is gone');
   });
 
-  it('decodes an old chunk once for all of its entries that are read in a row, and never shows what was replaced', () => {
+  it('decodes an old chunk once for consecutive reads, and never returns replaced entries', () => {
     const large = (index: number, term: number): Entry => ({ index, term, type: 'normal' as const, data: new Uint8Array(MiB / 2).fill(index) });
     const appends = Array.from({ length: 45 }, (_, at) => [1, 2, 3, 4].map((offset) => large(4 * at + offset, 1)));
     const { chunks, log, reads } = written(appends);
@@ -122,7 +122,7 @@ describe('log of chunks', () => {
       expect([loaded.firstIndex, loaded.lastIndex, loaded.termAt(7), loaded.termAt(8)]).to.deep.equal([8, 8, 4, 5]);
     });
 
-    it('is damaged when a chunk is there that was compacted away, or its first one does not follow what was before', () => {
+    it('is damaged when a compacted chunk is there, or its first one does not follow what was before', () => {
       const { log, chunks } = written(appends);
       const old = new Map(chunks);
       compact(log, chunks, 3);

@@ -51,7 +51,7 @@ describe('the start of a log on disk', function () {
   }
 
   describe('begins', () => {
-    it('as a founder with a log that begins behind entry 1, committed and applied, and the voters in order', async () => {
+    it('as a founder whose log begins after entry 1, committed and applied, with sorted voters', async () => {
       const begin = { type: 'founding', voters: [3, 1, 20, 2] } as const;
       for (const again of [begin, { type: 'joining' } as const]) {
         const found = await DiskStorage.open(await openDataDir(path, NODE), again, fail);

@@ -147,7 +147,7 @@ describe('DiskStorage', function () {
       });
     }
 
-    it('when the last chunk is corrupt and the marker lags behind it, since it may have been acknowledged', async () => {
+    it('when the last chunk is corrupt and the marker lags behind it', async () => {
       await fixture.filled();
       const marker = await readFile(folder.in('data', 'marker'));
       const { storage } = await fixture.opened();
@@ -158,7 +158,7 @@ describe('DiskStorage', function () {
       await expectError(openAt(path), CorruptionError, 'log chunk 9: crc');
     });
 
-    it('when the end of the log is gone that was acknowledged and not yet applied: only the marker knows of it', async () => {
+    it('when the end of the log is gone that was acknowledged and not yet applied', async () => {
       await fixture.filled();
       const { storage } = await fixture.opened();
       await storage.write({ ...NOTHING, entries: entriesOf([2, 2], 9) });
@@ -242,7 +242,7 @@ describe('DiskStorage', function () {
       expect(contentOf(await fixture.opened()).log).to.deep.equal(['1@1 1@1']);
     });
 
-    it('a marker that cannot be written: a vote rejects, an append tells in the background and with the next write', async () => {
+    it('a marker that cannot be written: a vote rejects, and an append fails the next write', async () => {
       for (const batch of [
         { ...NOTHING, hardState: hard({ term: 9, votedFor: 1 }) },
         { ...NOTHING, entries: entriesOf([1]) },

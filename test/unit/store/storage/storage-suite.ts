@@ -57,7 +57,7 @@ export function storageSuite(name: string, open: (directory: string) => Promise<
         await nowAndLater(() => expect([storage.firstIndex, storage.lastIndex]).to.deep.equal([1, 0]));
       });
 
-      it('says that the entry before the first has term 0, and that a missing one has none: missing is not zero', async () => {
+      it('gives term 0 for the entry before the first, and no term for a missing entry', async () => {
         expect([storage.termAt(0), storage.termAt(1)]).to.deep.equal([0, undefined]);
         await append(storage, [1, 1]);
         await nowAndLater(() => expect([0, 1, 2, 3].map((index) => storage.termAt(index))).to.deep.equal([0, 1, 1, undefined]));
